@@ -4,6 +4,13 @@ import statistics
 from collections.abc import Iterable, Sequence
 from typing import Any, TypedDict
 
+FLEETS = {f"fleet{workers}": workers for workers in (1, 20, 50)}
+FLEET_TITLES = {"": "connections", "_idle": "idle CPU (%)", "_busy": "busy CPU (%)", "_wait": "median wait (ms)"}
+FLEET_COLUMNS = {
+    kind + suffix: f"Fleet of {workers}: {title}"
+    for kind, workers in FLEETS.items()
+    for suffix, title in FLEET_TITLES.items()
+}
 COLUMNS = {
     "single": "Single enqueue/s",
     "bulk": "Bulk enqueue/s",
@@ -19,12 +26,9 @@ COLUMNS = {
     "wal": "WAL bytes/job",
     "open": "Open transaction: jobs/s",
     "open_wait": "Open transaction: median wait (ms)",
-    "fleet": "20 workers: connections",
-    "fleet_transactions": "20 workers: transactions/job",
-    "fleet_wait": "20 workers: median wait (ms)",
+    **FLEET_COLUMNS,
 }
-LOWER_IS_BETTER = ("pickup", "trips", "atomic_trips", "chain_trips", "idle", "wal", "open_wait")
-LOWER_IS_BETTER += ("fleet", "fleet_transactions", "fleet_wait")
+LOWER_IS_BETTER = ("pickup", "trips", "atomic_trips", "chain_trips", "idle", "wal", "open_wait", *FLEET_COLUMNS)
 SUBJECTS = ("pgbroker", "pgbroker-failures", "pgbroker-large")
 BASELINES = ("graphile", "graphile-large", "pgqueuer", "procrastinate")
 

@@ -11,7 +11,7 @@ from importlib import metadata
 from pathlib import Path
 
 from tools.bench_peers import servers
-from tools.bench_peers.report import Results, Row
+from tools.bench_peers.report import FLEETS, Results, Row
 from tools.bench_peers.systems import SYSTEMS
 from tools.bench_peers.trial import Trial
 
@@ -49,7 +49,7 @@ class Runner:
             for index in range(self.rounds):
                 self.run_round(index, [kind for kind in kinds if kind not in {"idle", "open", "fleet"}])
             if "fleet" in kinds:
-                self.run_round(0, ["fleet"])
+                self.run_round(0, list(FLEETS))
             if "idle" in kinds:
                 self.measure_idle()
             if "open" in kinds:

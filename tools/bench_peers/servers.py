@@ -59,6 +59,10 @@ def postgres() -> Iterator[str]:
         users.hold(place)
         try:
             server.start(place)
+            server.stop(place)
+            # Fifty workers of Procrastinate need about 250 connections.
+            (place.data / "postgresql.auto.conf").write_text("max_connections = 300\n")
+            server.start(place)
             yield f"postgresql://{server.SUPERUSER}@{quote(str(place.sockets), safe='')}:{server.PORT}/postgres"
         finally:
             users.remove(place)

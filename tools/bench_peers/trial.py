@@ -5,8 +5,9 @@ import statistics
 import time
 import timeit
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 from tempfile import NamedTemporaryFile
 
 import psycopg
@@ -14,7 +15,7 @@ from redis import Redis
 
 from tools.bench_peers.process import BenchmarkError, Process
 from tools.bench_peers.proxy import distant
-from tools.bench_peers.report import summarize_last_quarter
+from tools.bench_peers.report import FLEETS, summarize_last_quarter
 from tools.bench_peers.servers import Database, wait_until
 from tools.bench_peers.systems import HOME, System
 
@@ -30,8 +31,8 @@ PICKUP_WARMUP_JOBS = 12
 DISTANT_GAP_SECONDS = (0.3, 0.32)
 CHAINS = 20
 FLEET = {"threads": 4, "concurrency": 4, "rate": 20, "handler_seconds": 0.05}
-FLEET_WORKERS = 20
-FLEET_SECONDS = 30
+FLEET_WARMUP_SECONDS = 10
+FLEET_SECONDS = 15
 
 type Sample = dict[str, float | list[float]]
 
@@ -50,8 +51,8 @@ class Trial:
         if kind == "pickup":
             latencies = self.pickup(self.scaled(PICKUP_JOBS))
             return {"pickup": statistics.median(latencies), "pickup_samples": latencies}
-        if kind == "fleet":
-            return replace(self, overrides={**FLEET}).fleet() if self.system.runs_fleet else {}
+        if kind in FLEETS:
+            return replace(self, overrides={**FLEET}).fleet(kind) if self.system.runs_fleet else {}
         if kind == "trips":
             return self.round_trips() if self.system.unfinished else {}
         return self.drain(kind, self.scaled(self.system.jobs[kind])) if kind in self.system.jobs else {}
@@ -157,29 +158,48 @@ class Trial:
                 sample["chain_trips"] = 1 / trial("chain").enqueue("single", "noop", CHAINS) / seconds
         return sample
 
-    def fleet(self) -> Sample:
-        """Count the connections of many workers and one producer under a light load. Handlers use no connection."""
-        statistic = "SELECT {} FROM pg_stat_database WHERE datname = current_database()".format
-        count, peak = int(FLEET["rate"] * FLEET_SECONDS), 0
+    def fleet(self, kind: str) -> Sample:
+        """Measure what workers and one producer cost the server under a light load. Handlers use no connection."""
+        count = int(FLEET["rate"] * (FLEET_SECONDS + FLEET_WARMUP_SECONDS + 1))
         with NamedTemporaryFile("r") as job_log, ExitStack() as stack:
             workers = []
-            for _ in range(FLEET_WORKERS):
+            for _ in range(FLEETS[kind]):
                 workers.append(stack.enter_context(self.start("work", "open", 0, job_log=job_log.name)))
-                time.sleep(1)
+                time.sleep(0.7)
             time.sleep(15)
-            before = self.database.value(statistic("xact_commit"))
+            _, idle = self.watch_server()
             with self.start("steady", "open", count) as producer:
-                start = producer.expect("started")
-                for _ in range(FLEET_SECONDS):
-                    time.sleep(1)
-                    peak = max(peak, self.database.value(statistic("numbackends - 1")))
+                start = producer.expect("started") + FLEET_WARMUP_SECONDS * 1_000_000
+                time.sleep(FLEET_WARMUP_SECONDS)
+                peak, busy = self.watch_server()
                 producer.expect("enqueued")
-            transactions = self.database.value(statistic("xact_commit")) - before
             wait_until(lambda: self.is_drained(count), "The jobs did not finish")
             for worker in workers:
                 worker.check_running()
-            wait = summarize_last_quarter(map(json.loads, job_log), start, FLEET_SECONDS)["open_wait"]
-        return {"fleet": peak, "fleet_transactions": transactions / count, "fleet_wait": wait}
+            waits = [(started - sent) / 1000 for sent, started, _ in map(json.loads, job_log) if sent >= start]
+        cpu = {f"{kind}_idle": idle, f"{kind}_busy": busy} if busy else {}
+        return {kind: peak, f"{kind}_wait": statistics.median(waits), **cpu}
+
+    def watch_server(self) -> tuple[int, float]:
+        """Return the peak number of connections, and their percentage of a core if the server runs on this Linux."""
+        query = (
+            "SELECT array(SELECT pid FROM pg_stat_activity WHERE datname = current_database()"
+            " AND backend_type = 'client backend' AND pid <> pg_backend_pid())"
+        )
+        nanoseconds: dict[int, int] = {}
+
+        def sample() -> int:
+            for pid in (pids := self.database.value(query)):
+                with suppress(OSError):
+                    if self.database.name.encode() in Path(f"/proc/{pid}/cmdline").read_bytes():
+                        nanoseconds[pid] = int(Path(f"/proc/{pid}/schedstat").read_bytes().split()[0])
+            return len(pids)
+
+        peak, before, start = sample(), sum(nanoseconds.values()), time.monotonic()
+        while time.monotonic() < start + FLEET_SECONDS - 0.5:
+            time.sleep(1)
+            peak = max(peak, sample())
+        return peak, (sum(nanoseconds.values()) - before) / 1e7 / (time.monotonic() - start)
 
     def open_transaction(self, seconds: int) -> dict[str, float]:
         """Run a steady load while another transaction keeps PostgreSQL from removing dead rows."""
