@@ -182,15 +182,15 @@ def full_scan_times(poller, times, **columns):
     return [now for now in times if poll(poller, now, found=10, **columns).lower_bound == NO_LOWER_BOUND]
 
 
-def test_frequent_claims_do_full_scan_less_than_once_in_100(poller):
-    times = [100 + step / 50 for step in range(1, 1001)]
-    found = full_scan_times(poller, times, claim_seconds=0.02)
-    assert 4 <= len(found) <= 5
+def test_frequent_claims_do_full_scan_once_a_second(poller):
+    times = [100 + step / 50 for step in range(1, 151)]
+    assert full_scan_times(poller, times, claim_seconds=0.02) == [101.0, 102.0, 103.0]
 
 
-def test_full_scan_happens_at_least_every_ten_seconds(poller):
-    times = [100 + step / 5 for step in range(1, 151)]
-    assert full_scan_times(poller, times, claim_seconds=0.02) == [110.0, 120.0, 130.0]
+def test_a_sweep_starts_at_least_every_ten_seconds(poller):
+    poll(poller, 100.0, found=10, claim_seconds=5)
+    assert not poll(poller, 109.9, found=10).start.search
+    assert poll(poller, 110.0, found=10).start.search
 
 
 def sweep(poller, now, seconds=0.005, jobs=0):

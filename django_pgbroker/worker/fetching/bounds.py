@@ -25,14 +25,10 @@ _SAMPLES = 3
 #: One poll that takes longer than this is enough.
 _CERTAIN_SECONDS = 0.5
 
-#: While the head is slow: the minimum time between checks of it, and the share of time that they may take.
+#: While the head is slow: the minimum and maximum time between checks of it, and the share of time that they may take.
 _HEAD_SECONDS = 1.0
-_HEAD_SHARE = 0.05
-
-#: On a busy queue, check the head once in this many polls, but at least this often.
-_POLLS_PER_HEAD_POLL = 200
 _MAX_HEAD_SECONDS = 10.0
-_BUSY_POLLS_PER_SECOND = 4
+_HEAD_SHARE = 0.05
 
 #: How far below the last claim a bounded poll starts, so that it finds jobs that commit a little late.
 _MARGIN_SECONDS = 0.25
@@ -129,7 +125,6 @@ class ClaimBounds:
         self._fair_costs: deque[float] = deque(maxlen=_SAMPLES)
         self._head_at = 0.0
         self._follows_urgent_jobs = False
-        self._polls_since_head = 0
         self._found_since_sweep = 0
         self._mostly_skipped = 0
         self._needs_head = False
@@ -162,12 +157,11 @@ class ClaimBounds:
         is_due = not self._sweep and self._is_head_due(now, is_idle=is_idle, may_have_older_jobs=may_have_older_jobs)
         needs_head = self._needs_head or len(self.job_ids) > _MAX_KNOWN or not (self.is_slow and self._claimed_to)
         if is_due or needs_head:
-            self._head_at, self._polls_since_head = now, 0
+            self._head_at = now
             if needs_head or not self.uses_sweeps:
                 self._sweep, self._needs_head = None, False
                 return Start()
             self._sweep = Sweep(max(self._claimed_to.values()), self._sweep_seconds)
-        self._polls_since_head += 1
         bounds = {tenant: order - _MARGIN_SECONDS for tenant, order in self._claimed_to.items()}
         lower_bound = bounds.pop(_QUEUE, NO_LOWER_BOUND)
         search = self._sweep.next_range if self._sweep else None
@@ -180,10 +174,7 @@ class ClaimBounds:
         fair_seconds = (self._sweep_seconds or self._costs[-1]) / _HEAD_SHARE
         if is_idle:
             return passed >= (min(fair_seconds, _HEAD_SECONDS) if may_have_older_jobs else _HEAD_SECONDS)
-        if passed < max(_HEAD_SECONDS, fair_seconds):
-            return passed >= _MAX_HEAD_SECONDS
-        is_rarely_claimed = self._polls_since_head < _BUSY_POLLS_PER_SECOND * passed
-        return is_rarely_claimed or self._polls_since_head >= _POLLS_PER_HEAD_POLL or passed >= _MAX_HEAD_SECONDS
+        return passed >= min(max(_HEAD_SECONDS, fair_seconds), _MAX_HEAD_SECONDS)
 
     def learn(self, start: Start, reach: Reach) -> None:
         """Record the result of a poll that began at ``start``."""
