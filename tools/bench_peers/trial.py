@@ -24,7 +24,7 @@ WORKLOAD = {"threads": 10, "concurrency": 100, "wait_seconds": 0.02, "gap_second
 STEADY_LOAD = {"rate": 800, "tick_seconds": 0.01, "argument_bytes": 200, "handler_seconds": 0.001}
 BATCH_SIZE = 1000
 SINGLE_JOBS = 1000
-PICKUP_JOBS = 40
+PICKUP_JOBS = 100
 # Drivers prepare a statement after five calls, and PostgreSQL caches its plan after five more.
 PICKUP_WARMUP_JOBS = 12
 # A distant worker needs this long to finish with the previous job.
