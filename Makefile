@@ -86,7 +86,7 @@ drill-oldest: oldest-environment
 	@$(OLDEST_PYTEST) -m "(not slow and not drill) or (oldest and (extended or not drill))" \
 		$(addprefix --ignore=,$(OLDEST_IN_CI)) $(PYTEST_ARGS)
 
-bench: ## Compare speed with other job queues, in about 40 minutes (options: ARGS=--help)
+bench: ## Compare speed with other job queues, in about an hour (options: ARGS=--help)
 	@$(BOOT) --venv .tools/bench/venv --requirements requirements/bench.txt
 	@.tools/bench/venv/bin/python -m tools.bench_peers $(ARGS)
 

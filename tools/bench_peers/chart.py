@@ -3,13 +3,13 @@
 from collections.abc import Iterator
 from html import escape
 
-from tools.bench_peers.report import COLUMNS, LOWER_IS_BETTER, SUBJECTS, Results, medians, number
+from tools.bench_peers.report import COLUMNS, FLEET_COLUMNS, LOWER_IS_BETTER, SUBJECTS, Results, medians, number
 
 PANEL_WIDTH = 475
 LABEL_WIDTH = 240
 BAR_WIDTH = 170
 LINE_HEIGHT = 20
-WITHOUT_PEERS = ("atomic_trips", "chain_trips")
+WITH_FEW_PEERS = ("atomic_trips", "chain_trips", *FLEET_COLUMNS)
 
 
 def panel(results: Results, column: str) -> Iterator[str]:
@@ -26,7 +26,7 @@ def panel(results: Results, column: str) -> Iterator[str]:
 
 
 def svg(results: Results) -> str:
-    columns = [column for column in COLUMNS if medians(results, column) and column not in WITHOUT_PEERS]
+    columns = [column for column in COLUMNS if medians(results, column) and column not in WITH_FEW_PEERS]
     panel_height = 48 + LINE_HEIGHT * len(results["rows"])
     width, height = 2 * PANEL_WIDTH, (len(columns) + 1) // 2 * panel_height
     lines = [

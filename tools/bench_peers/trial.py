@@ -29,6 +29,7 @@ PICKUP_JOBS = 100
 PICKUP_WARMUP_JOBS = 12
 # A distant worker needs this long to finish with the previous job.
 DISTANT_GAP_SECONDS = (0.3, 0.32)
+DISTANT_JOBS = 40
 CHAINS = 20
 FLEET = {"threads": 4, "concurrency": 4, "rate": 20, "handler_seconds": 0.05}
 FLEET_WARMUP_SECONDS = 10
@@ -150,7 +151,7 @@ class Trial:
                 return replace(self, overrides={"url": url, "gap_seconds": DISTANT_GAP_SECONDS, "shape": shape})
 
             def pickup(shape: str) -> float:
-                return statistics.median(trial(shape).pickup(self.scaled(PICKUP_JOBS))) / 1000 / seconds
+                return statistics.median(trial(shape).pickup(self.scaled(DISTANT_JOBS))) / 1000 / seconds
 
             sample: Sample = {"trips": pickup("plain")}
             if self.system.package == "django_pgbroker":
