@@ -1,6 +1,9 @@
 """Follow docs/run/postgresql.md under load. No worker or producer is restarted."""
 
+from contextlib import suppress
+
 import pytest
+from psycopg.errors import SerializationFailure
 
 from tests.fixtures.worker_logs import CONNECTION_ERRORS, LEASE_ERRORS
 from tests.maintenance.waiting import wait_until
@@ -86,6 +89,7 @@ def test_the_doctor_reports_a_lagging_standby(site, standby):
     assert found["replication_lag"]["figures"]["standbys"][0]["lag_bytes"] > 0
     assert "replication_lag" in found["exit_signs"]["figures"]["signs"]
 
-    standby.sql("select pg_wal_replay_resume()")
+    with suppress(SerializationFailure):  # After a long pause, the replay can cancel the statement that resumed it.
+        standby.sql("select pg_wal_replay_resume()")
     assert site.finish() == set()
     wait_until(lambda: site.doctor()["replication_lag"]["level"] == "ok", "the standby catches up")

@@ -203,7 +203,11 @@ def once_in_memory(path, then=None):
     """Record the start in a file, which is fast enough for the worker to prefetch."""
     with Path(path).open("a") as file:
         file.write(f"{current_job().id}\n")
+    killed = Path(f"{path}.killed")
+    if then == "block" and killed.exists():
+        return  # Child processes can start jobs out of order, which leaves this one for the next worker.
     if then == "kill the worker":
+        killed.touch()
         is_child = threading.current_thread() is threading.main_thread()
         os.kill(os.getppid() if is_child else os.getpid(), signal.SIGKILL)
     if then in ("block", "kill the worker"):
