@@ -229,7 +229,7 @@ def test_stall_is_measured_from_when_backlog_was_last_empty(monkeypatch):
     pool.backlog_size = 1
     feeder.measure([], Mock())
     pool.take_backlog.assert_not_called()
-    clock.now += 2
+    clock.now += 0.9  # Another worker must start the job within a second.
     feeder.measure([], Mock())
     pool.take_backlog.assert_called_once()
 

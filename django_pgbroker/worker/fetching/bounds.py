@@ -25,7 +25,7 @@ _SAMPLES = 3
 #: One poll that takes longer than this is enough.
 _CERTAIN_SECONDS = 0.5
 
-#: While the head is slow: the minimum and maximum time between checks of it, and the share of time that they may take.
+#: While the head is slow: the minimum and maximum time between scans of it, and the share of time that they may take.
 _HEAD_SECONDS = 1.0
 _MAX_HEAD_SECONDS = 10.0
 _HEAD_SHARE = 0.05

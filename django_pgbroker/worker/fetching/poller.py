@@ -212,11 +212,8 @@ class QueuePoller:
 
     def poll(self, room: int, now: float, begin: int | None = None) -> Poll:
         """Return a claim for up to ``room`` handler calls, of which ``begin`` (by default all) have a free slot."""
-        promotions, admits, skips_check = (
-            self._promotions,
-            self.limits.admits(now),
-            self._can_skip_check(now) and begin != 0,
-        )
+        promotions, admits = self._promotions, self.limits.admits(now)
+        skips_check = self._can_skip_check(now) and begin != 0
         is_woken = self.schedule.is_woken
         may_have_older_jobs = is_woken or self._may_have_older_jobs
         self._may_have_older_jobs = False

@@ -31,6 +31,7 @@ class PollSchedule:
         self.claim_at, self._check_at = 0.0, math.inf
         #: Whether jobs were announced since the last poll began, which may not have seen them.
         self.is_woken = False
+        #: An empty check sets it above the threshold, so that one job of its own doesn't end the checks.
         self._empty_wakes = 0
         self._claimed_at = self._backs_off_until = -math.inf
 
