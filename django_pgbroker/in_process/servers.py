@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import cache
+from importlib import import_module
 from traceback import walk_stack
 from types import FrameType, SimpleNamespace
 from typing import Any
@@ -234,6 +235,14 @@ def _follow_uwsgi(uwsgi: Any) -> None:
         if uwsgi.worker_id():
             _lifecycle.start()
 
+    if uwsgi.masterpid() and "uwsgidecorators" not in sys.modules:  # It refuses to load without a master.
+        # Its first import assigns these hooks, so a later one in wsgi.py would remove ours.
+        own = {name: hook for name in ("post_fork_hook", "spooler", "mule_msg_hook") if (hook := vars(uwsgi).get(name))}
+        with suppress(ImportError):
+            import_module("uwsgidecorators")
+            if own_post_fork := own.pop("post_fork_hook", None):
+                add_hook("post_fork_hook", own_post_fork)
+            vars(uwsgi).update(own)
     add_hook("atexit", _stop_at_exit)
     add_hook("post_fork_hook", start)
     if uwsgi.opt.keys() & {"lazy", "lazy-apps"}:
