@@ -42,14 +42,16 @@ class PgbrokerConfig(AppConfig):
             # It would miss the writes of workers, and serve one tenant's rows to another. It reads this in ready().
             settings.CACHALOT_UNCACHABLE_APPS = (*getattr(settings, "CACHALOT_UNCACHABLE_APPS", ()), self.label)
 
-    def _add_permissions(self, *, using: str, **_: Any) -> None:
+    def _add_permissions(self, *, using: str, apps: Any = apps, **_: Any) -> None:
         """Give permissions the same IDs after ``migrate`` as after ``flush``, so that the project's fixtures load.
 
         Django would use the order of the migrations in one case and the order of the imports in the other.
         """
         from django_pgbroker.migrations._schema_change import add_permissions, rename_permissions  # noqa: PLC0415
 
-        add_permissions(self.label, using, in_new_database=True)
+        if not any(app.label == self.label for app in apps.get_app_configs()):  # Only other apps have been migrated.
+            return
+        add_permissions(self.label, using, after_migrate=True)
         rename_permissions(self.label, using)
 
     def ready(self) -> None:

@@ -4,12 +4,14 @@ They create a missing schema, repair roles, create partitions, and sync queues, 
 """
 
 import sys
+from collections.abc import Sequence
 from typing import Any, TextIO
 
 from django.apps import AppConfig
 from django.conf import settings
 from django.core.checks import run_checks
 from django.db import connections, router
+from django.db.migrations import Migration, RunPython
 from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.recorder import MigrationRecorder
 from django.db.models.signals import post_migrate
@@ -17,7 +19,7 @@ from django.db.models.signals import post_migrate
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.schema_locks import MIGRATE_LOCK
 from django_pgbroker.lazy import lazy_function
-from django_pgbroker.migrations._schema_change import HOW_TO_DISCARD, build_schema, restore_roles
+from django_pgbroker.migrations._schema_change import HOW_TO_DISCARD, build_schema, defer_permissions, restore_roles
 from django_pgbroker.migrations._schema_version import read_version
 from django_pgbroker.operations.databases import ignoring_inline
 from django_pgbroker.operations.schedules.sync_report import describe_sync
@@ -34,14 +36,16 @@ _forget_inline_jobs = lazy_function("django_pgbroker.inline.memory.forget_all")
 _save_migrated_rows = lazy_function("django_pgbroker.testing.migrated_rows.save_migrated_rows")
 
 
-def reconcile_schema(*, sender: AppConfig, using: str, **_: Any) -> None:
-    """Create the tables if no migration will, and warn about a schema that disagrees with ``django_migrations``.
+def reconcile_schema(*, sender: AppConfig, using: str, plan: Sequence[tuple[Migration, bool]] = (), **_: Any) -> None:
+    """Create the tables if no migration will in time, and warn if the schema disagrees with ``django_migrations``.
 
     No migration creates them if ours are switched off (``--nomigrations``, ``MIGRATION_MODULES``), or if they are
     recorded as applied and the schema was dropped.
     """
     if not _is_ours(sender, using):
         return
+    planned = [migration for migration, is_backwards in plan or () if not is_backwards]
+    defer_permissions(sender.label, using, planned)
     if are_tests_running():
         post_migrate.connect(_save_migrated_rows)  # Only now, so that it follows the project's receivers.
     is_migrated = (
@@ -67,6 +71,25 @@ def reconcile_schema(*, sender: AppConfig, using: str, **_: Any) -> None:
                 "django_migrations has no record of the pgbroker schema. Its jobs and schedules are kept, and workers "
                 f"will run them. {HOW_TO_DISCARD}\n"
             )
+        elif (last := _find_version_for_data_migrations(sender.label, planned)) and not is_installed(using):
+            build_schema(schema_editor, last=last)
+
+
+def _find_version_for_data_migrations(label: str, planned: Sequence[Migration]) -> int | None:
+    """Return the number of our last planned migration, if a data migration, which may enqueue, would run before it.
+
+    The project can't add a dependency to a migration that it has applied elsewhere, because Django would refuse that
+    history. So a new database gets the schema first, and our migrations find their changes already in it.
+    """
+    if label in settings.MIGRATION_MODULES or any(app == label for each in planned for app, _ in each.run_before):
+        return None
+    version, may_enqueue = None, False
+    for each in planned:
+        if each.app_label == label:
+            version = int(each.name[:4]) if may_enqueue else None
+        elif not each.__module__.startswith("django."):
+            may_enqueue |= any(isinstance(operation, RunPython) for operation in each.operations)
+    return version
 
 
 @ignoring_inline()
@@ -74,6 +97,7 @@ def prepare_migrated_schema(
     *, sender: AppConfig, using: str, verbosity: int = 1, stdout: TextIO | None = None, **_: Any
 ) -> None:
     """Prepare the database for workers. Do nothing if our tables are missing, as after migrating to zero."""
+    defer_permissions(sender.label, using, ())
     if get_settings().inline:
         _forget_inline_jobs()  # The signal also follows the flush at the end of a transactional test.
     if not (_is_ours(sender, using) and is_installed(using)):

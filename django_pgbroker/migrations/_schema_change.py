@@ -3,15 +3,16 @@
 import re
 from collections.abc import Sequence
 from contextlib import suppress
-from itertools import product
+from itertools import product, takewhile
 from pathlib import Path
 
 from django.apps import apps
 from django.contrib.auth.management import create_permissions
 from django.core.management.base import CommandError
-from django.db import DatabaseError, router, transaction
+from django.db import DatabaseError, connections, router, transaction
 from django.db.backends.base.schema import BaseDatabaseSchemaEditor
-from django.db.migrations.operations import RunSQL
+from django.db.migrations import Migration
+from django.db.migrations.operations import AlterModelOptions, CreateModel, RunSQL
 from django.db.migrations.operations.base import Operation
 from django.db.migrations.recorder import MigrationRecorder
 from django.db.migrations.state import ProjectState
@@ -39,6 +40,9 @@ _FORMER_VERBOSE_NAMES = (
     "uncounted members of a run group",
     "minute of statistics",
 )
+
+#: For each alias, whether the running ``migrate`` changes the models of an app that is listed before ours.
+_migrates_earlier_apps: dict[str, bool] = {}
 
 HOW_TO_DISCARD = "To delete all jobs, run `DROP SCHEMA pgbroker CASCADE;` and migrate again."
 
@@ -77,12 +81,15 @@ class SchemaChange(RunSQL):
         from_state: ProjectState,
         to_state: ProjectState,
     ) -> None:
-        if self._is_due(app_label, schema_editor, applied=False) and not self._is_in_schema(schema_editor):
+        if not self._is_due(app_label, schema_editor, applied=False):
+            return
+        if not self._is_in_schema(schema_editor):
             run_ddl(schema_editor, str(self.sql), self.locks)
             write_version(schema_editor, self.number)
             if not schema_editor.collect_sql:
                 restore_roles(schema_editor.connection.alias)
-                add_permissions(app_label, schema_editor.connection.alias)
+        if not schema_editor.collect_sql:
+            add_permissions(app_label, schema_editor.connection.alias)
 
     def database_backwards(
         self,
@@ -185,15 +192,31 @@ def restore_roles(alias: str) -> list[Difference]:
     return [] if list_newer_versions(alias) else apply_roles(alias, adds_maintenance=False)
 
 
-def add_permissions(app_label: str, alias: str, *, in_new_database: bool = False) -> None:
+def defer_permissions(app_label: str, alias: str, planned: Sequence[Migration]) -> None:
+    """Leave our permissions to the end of this ``migrate`` if an earlier app may get new ones."""
+    changed = {
+        each.app_label
+        for each in planned
+        for operation in each.operations
+        if isinstance(operation, CreateModel | AlterModelOptions)
+    }
+    earlier = takewhile(lambda app: app.label != app_label, apps.get_app_configs())
+    _migrates_earlier_apps[alias] = any(app.label in changed for app in earlier)
+
+
+def add_permissions(app_label: str, alias: str, *, after_migrate: bool = False) -> None:
     """Add the content types and permissions of our models, if their tables are ready.
 
-    Migrations call this while they hold the lock. Django adds them after migrate without any lock, and of several
-    migrators at once all but one would fail there. A new database is skipped by default, because the apps listed
-    earlier must get the first IDs, as they do after ``flush``.
+    Django adds them without any lock, and of several migrators at once all but one would fail there. The apps listed
+    earlier must get the first IDs, as they do after ``flush``, so a migration adds ours only if they have theirs.
     """
+    if _migrates_earlier_apps.get(alias) and not after_migrate:
+        return
     with suppress(DatabaseError, LookupError), transaction.atomic(alias):
-        if in_new_database or apps.get_model("contenttypes", "ContentType").objects.using(alias).exists():
+        if after_migrate or apps.get_model("auth", "Permission").objects.using(alias).exists():
+            if connections[alias].vendor == "postgresql":
+                with connections[alias].cursor() as cursor:
+                    cursor.execute(f"select pg_advisory_xact_lock({MIGRATE_LOCK})")
             create_permissions(apps.get_app_config(app_label), verbosity=0, interactive=False, using=alias)
 
 

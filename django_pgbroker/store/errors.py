@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Self
 
 import psycopg
@@ -15,6 +16,8 @@ _CONFLICTS = frozenset({"40001", "40P01", "55P03"})
 _LOCKED = "55P03"
 #: Undefined table, function, type or schema.
 _NOT_MIGRATED = frozenset({"42P01", "42883", "42704", "3F000"})
+#: Undefined column, or a row that has more fields than its type.
+_OLDER_SCHEMA = frozenset({"42703", "42846"})
 #: The current transaction is aborted.
 _ABORTED = "25P02"
 
@@ -103,8 +106,14 @@ def wrap_database_error(error: DatabaseError | InterfaceError, purpose: str) -> 
         )
     if sqlstate in _CONFLICTS:
         return EnqueueConflict.of(error, f"{text}\nRoll back and retry the transaction.")
-    if is_not_migrated(error):
-        return BrokerDatabaseError.of(error, f"{text}\nRun `manage.py migrate` on this database.")
+    if is_not_migrated(error) or sqlstate in _OLDER_SCHEMA:
+        latest = max(path.stem for path in (Path(__file__).parents[1] / "migrations").glob("[0-9]*.py*"))
+        return BrokerDatabaseError.of(
+            error,
+            f'{text}\nIn a data migration, add ("django_pgbroker", "{latest}") to its dependencies. If another '
+            "database has already applied that data migration, run `manage.py migrate django_pgbroker` first "
+            "instead.\nAnywhere else, run `manage.py migrate` on this database.",
+        )
     if sqlstate == _ABORTED or isinstance(error, TransactionManagementError):
         return BrokerDatabaseError.of(
             error,
