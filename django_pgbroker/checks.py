@@ -3,6 +3,7 @@
 Most commands run the checks, so a feature's code is imported only if the project uses that feature.
 """
 
+import sys
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from itertools import combinations
@@ -18,12 +19,14 @@ from django.db import connections, router
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, EncryptionKeyUnavailable, PgbrokerError
 from django_pgbroker.domain.failures.retry_by_error import walk_error_policies
+from django_pgbroker.domain.names import is_built_in
 from django_pgbroker.domain.options import NO_OPTIONS
 from django_pgbroker.domain.pooler_options import find_session_options
 from django_pgbroker.domain.sensitive import looks_like_credential
 from django_pgbroker.plugins import import_middleware, load_drop_hook, load_function
 from django_pgbroker.registry import declares_schedules, registry
 from django_pgbroker.runtime.discovery import find_undiscovered
+from django_pgbroker.runtime.django_internals import are_tests_running
 from django_pgbroker.runtime.encryption import import_fernet
 
 
@@ -43,7 +46,7 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
         messages += _check_vendor("READ_DATABASE", settings.read_database)
     for alias in settings.databases[1:]:
         messages += _check_vendor("QUEUE_DATABASES", alias)
-    for alias in () if messages else settings.databases:
+    for alias in () if messages or connections[settings.database].vendor != "postgresql" else settings.databases:
         messages += [] if router.allow_migrate(alias, "django_pgbroker") else _check_routers(alias)
         messages += _check_pooled(alias) if settings.transaction_pooler else []
     if settings.has_several_databases:
@@ -70,7 +73,7 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
 
 def check_admin(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
     """Check that the app with the templates of the admin buttons is installed."""
-    if not apps.is_installed("django.contrib.admin") or apps.is_installed("admin_extra_buttons"):
+    if not apps.is_installed("django.contrib.admin") or apps.is_installed("admin_extra_buttons") or not _serves_admin():
         return []
     return [
         Error(
@@ -79,6 +82,16 @@ def check_admin(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Check
             id="django_pgbroker.E004",
         )
     ]
+
+
+def _serves_admin() -> bool:
+    from django.urls import NoReverseMatch, reverse
+
+    if getattr(django_settings, "ROOT_URLCONF", None):
+        with suppress(NoReverseMatch):
+            reverse("admin:index")
+            return "django_pgbroker.admin" in sys.modules  # The URLconf may be the first to import it.
+    return False
 
 
 def check_job_modules(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
@@ -120,10 +133,14 @@ def check_credentials(app_configs: Sequence[AppConfig] | None, **_: Any) -> list
     return _find_credentials(CheckWarning, "django_pgbroker.W020")
 
 
+@registry.without_loading()
 def check_retry_defaults(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
     """Mention the short default retries. Not a warning, so that ``--fail-level WARNING`` passes."""
     given = getattr(django_settings, "PGBROKER", {})
     if "DEFAULT_RETRY" in given or "DEFAULT_MAX_ATTEMPTS" in given:
+        return []
+    retried = [each for each in registry.all() if not (is_built_in(each.name) or each.no_retry_reason)]
+    if not any(each.retry_policy is get_settings().default_retry and each.max_attempts != 1 for each in retried):
         return []
     return [
         Info(
@@ -286,6 +303,8 @@ def _check_vendor(key: str, alias: str) -> list[CheckMessage]:
     if get_settings().inline and connection.vendor != "unknown":
         return []
     if connection.vendor != "postgresql":
+        if connections["default"].vendor != "postgresql" and (are_tests_running() or _has_eager_tasks()):
+            return []  # Test settings inherit INSTALLED_APPS. Using the queue still raises an error.
         cause = "has no ENGINE" if connection.vendor == "unknown" else f"uses {connection.vendor}"
         required = "PostgreSQL"
     elif getattr(connection.Database, "__name__", "") == "psycopg2":  # type: ignore[attr-defined]
@@ -302,6 +321,17 @@ def _check_vendor(key: str, alias: str) -> list[CheckMessage]:
     ]
 
 
+def _has_eager_tasks() -> bool:
+    """Return whether the settings make Celery's or Django's tasks bypass the queue."""
+    match django_settings.is_overridden("TASKS") and django_settings.TASKS:
+        case {"default": {"BACKEND": str(path)}} if path.endswith((".ImmediateBackend", ".DummyBackend")):
+            return True
+    if getattr(django_settings, "CELERY_TASK_ALWAYS_EAGER", False):
+        return True
+    adapter = sys.modules.get("django_pgbroker.contrib.celery")
+    return adapter is not None and any(app.conf.task_always_eager for app in adapter.list_all_apps())
+
+
 def _check_distinct(aliases: Sequence[str]) -> list[CheckMessage]:
     from django_pgbroker.operations.databases import is_same_database
 
@@ -312,7 +342,7 @@ def _check_distinct(aliases: Sequence[str]) -> list[CheckMessage]:
             id="django_pgbroker.E022",
         )
         for first, second in combinations(aliases, 2)
-        if is_same_database(first, second)
+        if connections[first].vendor == "postgresql" and is_same_database(first, second)
     ]
 
 

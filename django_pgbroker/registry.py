@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from traceback import walk_tb
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from asgiref.sync import iscoroutinefunction
@@ -71,6 +72,7 @@ HOOKS = ("on_failure", "on_dead", "on_lost")
 MAX_CHUNK = 1_000
 
 _may_load: ContextVar[bool] = ContextVar("pgbroker_may_load", default=True)
+_import_errors: ContextVar[list[str] | None] = ContextVar("pgbroker_import_errors", default=None)
 
 
 class _RetryPolicyField:
@@ -398,15 +400,38 @@ class Registry:
         finally:
             _may_load.reset(token)
 
+    @contextmanager
+    def tolerating_import_errors(self, *known: str) -> Iterator[list[str]]:
+        """Continue with the registered job types if the loader fails, and add its error to the yielded list.
+
+        The loader isn't called again in the block, or at all with a ``known`` error. Code that removes whatever is no
+        longer declared must call ``require_all()``.
+        """
+        token = _import_errors.set(errors := [*known])
+        try:
+            yield errors
+        finally:
+            _import_errors.reset(token)
+
+    def require_all(self) -> None:
+        """Raise ``ConfigurationError`` if job types are missing because of a tolerated error."""
+        self._load()
+        if errors := _import_errors.get():
+            raise ConfigurationError(f"This action needs all job types. {explain_import_error(errors[0])}")
+
     def _load(self, *, is_required: bool = False) -> dict[str, JobType]:
         """Return the job types by name, after calling the loader. If it raises, the next call tries again."""
-        if self._loader is not None and apps.ready and (is_required or _may_load.get()):
+        if self._loader is not None and apps.ready and (is_required or _may_load.get()) and not _import_errors.get():
             with self._loading:
                 if self._loader is not None and not self._is_loading:
                     self._is_loading = True
                     try:
                         self._loader()
                         self._loader = None
+                    except Exception as error:  # A module can raise anything while it is imported.
+                        if (errors := _import_errors.get()) is None:
+                            raise
+                        errors.append(_summarize(error))
                     finally:
                         self._is_loading = False
         return self._by_name
@@ -463,6 +488,8 @@ class Registry:
         try:
             return self._by_name.get(name) or self._load(is_required=True)[name]
         except KeyError:
+            if errors := _import_errors.get():
+                raise UnknownJobType(f"Unknown job type {name!r}. {explain_import_error(errors[0])}") from None
             hint = f"{suggest(name, self._by_name)} ".lstrip()
             raise UnknownJobType(
                 f"Unknown job type {name!r}. {hint}By default, job types are loaded from the jobs.py module of each "
@@ -511,6 +538,18 @@ class Registry:
 
     def _list_loaded(self) -> list[JobType]:
         return sorted(set(self._by_name.values()), key=lambda job_type: job_type.name)
+
+
+def _summarize(error: Exception) -> str:
+    """Name the error and its module. Staff users see this, so leave out messages that could quote a setting."""
+    frames = (frame for frame, _ in walk_tb(error.__traceback__) if frame.f_code.co_name == "<module>")
+    place = next((f" in {frame.f_globals.get('__name__')}" for frame in frames), "")
+    detail = f": {abridge(str(error), 200)}" if isinstance(error, ImportError | SyntaxError) else ""
+    return f"{type(error).__name__}{place}{detail}"
+
+
+def explain_import_error(error: str) -> str:
+    return f"This process can't import a task module ({error}). Fix it, or install what it needs."
 
 
 def _list_limits(job_types: list[JobType]) -> tuple[Limit, ...]:

@@ -9,6 +9,7 @@ from urllib.parse import urlencode
 from django.contrib import messages
 from django.contrib.admin import AdminSite
 from django.core.exceptions import PermissionDenied
+from django.db import connections
 from django.db.models import Model, QuerySet
 from django.http import HttpRequest, HttpResponseRedirect
 from django.template.response import SimpleTemplateResponse
@@ -40,8 +41,12 @@ def is_shared(model: type[Model]) -> bool:
     return not issubclass(model, _TENANT_MODELS)
 
 
+def uses_job_tables() -> bool:
+    return not get_settings().inline and connections[current_database()].vendor == "postgresql"
+
+
 def can_access(request: HttpRequest, model: type[Model]) -> bool:
-    if get_settings().inline:
+    if not uses_job_tables():
         return False
     scope = scope_of_user(request.user)
     return scope.is_all or (bool(scope.names) and not is_shared(model))
@@ -51,11 +56,14 @@ def can_view_executions(request: HttpRequest) -> bool:
     return request.user.has_perm("django_pgbroker.view_execution")
 
 
-def redirect_if_inline(site: AdminSite, request: HttpRequest) -> HttpResponseRedirect | None:
-    """With ``INLINE``, send staff to the admin index and tell them why."""
-    if not (get_settings().inline and site.has_permission(request)):
+def redirect_without_tables(site: AdminSite, request: HttpRequest) -> HttpResponseRedirect | None:
+    """With ``INLINE`` or without PostgreSQL, send staff to the admin index and tell them why."""
+    if uses_job_tables() or not site.has_permission(request):
         return None
-    message = _("PGBROKER['INLINE'] stores no jobs. To use the job pages, turn it off and use PostgreSQL.")
+    if get_settings().inline:
+        message = _("PGBROKER['INLINE'] stores no jobs. To use the job pages, turn it off and use PostgreSQL.")
+    else:
+        message = _("The job pages need PostgreSQL. Set PGBROKER['DATABASE'] to a PostgreSQL database.")
     messages.warning(request, message, fail_silently=True)
     return HttpResponseRedirect(reverse("admin:index", current_app=site.name))
 

@@ -16,13 +16,13 @@ from django.urls import URLPattern
 from django.utils.text import capfirst
 from django.utils.translation import gettext_lazy as _
 
-from django_pgbroker.admin.access import Viewer, can_access, in_user_tenants
+from django_pgbroker.admin.access import Viewer, can_access, in_user_tenants, uses_job_tables
 from django_pgbroker.admin.databases import follow_searched_id, in_selected_database, read_from_replica, under_database
 from django_pgbroker.admin.display import NOTHING, is_id
+from django_pgbroker.admin.import_errors import tolerate_import_errors
 from django_pgbroker.admin.navigation import NAVIGATION_MEDIA, related_pages, theme_media, title_of
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.admin.sites import extend_site
-from django_pgbroker.conf import get_settings
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.presenters.text import Text
 from django_pgbroker.presenters.values import Section
@@ -80,7 +80,7 @@ class ReadOnlyAdmin(_ModelAdmin):
             if str(getattr(url, "name", "")).endswith("_changelist"):
                 url.callback = read_from_replica(url.callback)
             if isinstance(url, URLPattern):
-                view = in_user_tenants(self.admin_site, url.callback)
+                view = in_user_tenants(self.admin_site, tolerate_import_errors(url.callback))
                 url.callback = in_selected_database(self.admin_site, self.model, view)
         return [*(under_database(url) for url in urls if isinstance(url, URLPattern)), *urls]
 
@@ -98,7 +98,7 @@ class ReadOnlyAdmin(_ModelAdmin):
 
     @override
     def has_module_permission(self, request: HttpRequest) -> bool:
-        return not get_settings().inline and super().has_module_permission(request)
+        return uses_job_tables() and super().has_module_permission(request)
 
     @override
     def has_view_permission(self, request: HttpRequest, obj: Model | None = None) -> bool:

@@ -25,7 +25,7 @@ from django.urls.resolvers import RoutePattern
 from django.utils.translation import gettext as _
 
 from django_pgbroker import telemetry
-from django_pgbroker.admin.access import redirect_if_inline
+from django_pgbroker.admin.access import redirect_without_tables
 from django_pgbroker.admin.display import is_id
 from django_pgbroker.admin.navigation import NAVIGATION_MEDIA, theme_media
 from django_pgbroker.conf import current_database, get_settings, selected_database
@@ -110,7 +110,7 @@ def in_selected_database(site: AdminSite, model: type[Model] | None, view: Calla
 
     @wraps(view)
     def wrapper(request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
-        if redirect := redirect_if_inline(site, request):
+        if redirect := redirect_without_tables(site, request):
             return redirect
         settings, given = get_settings(), kwargs.pop(URL_ARGUMENT, None)
         # The view itself redirects users without admin access to the login page.

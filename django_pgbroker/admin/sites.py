@@ -13,8 +13,9 @@ from django.contrib.admin import AdminSite
 from django.http import HttpRequest, HttpResponse
 from django.template.response import TemplateResponse
 
-from django_pgbroker.admin.access import in_user_tenants, redirect_if_inline
+from django_pgbroker.admin.access import in_user_tenants, redirect_without_tables
 from django_pgbroker.admin.databases import in_selected_database
+from django_pgbroker.admin.import_errors import tolerate_import_errors
 from django_pgbroker.admin.navigation import arrange_menu
 from django_pgbroker.models import Tenant
 
@@ -45,11 +46,11 @@ def extend_site(site: AdminSite) -> None:
 
     @wraps(site_app_index)
     def app_index(request: HttpRequest, app_label: str, *args: Any, **kwargs: Any) -> HttpResponse:
-        if app_label == _APP and (redirect := redirect_if_inline(site, request)):
+        if app_label == _APP and (redirect := redirect_without_tables(site, request)):
             return redirect
         response = site_app_index(request, app_label, *args, **kwargs)
         if app_label == _APP and isinstance(response, TemplateResponse):
-            response = in_selected_database(site, None, dashboard)(request, response)
+            response = in_selected_database(site, None, tolerate_import_errors(dashboard))(request, response)
         return response
 
     vars(site).update(get_app_list=get_app_list, app_index=app_index)

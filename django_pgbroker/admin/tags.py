@@ -7,6 +7,7 @@ from django.db.models import Model
 from django.utils.html import format_html_join
 from django.utils.translation import gettext_lazy as _
 
+from django_pgbroker.admin.access import uses_job_tables
 from django_pgbroker.admin.databases import database_url
 from django_pgbroker.admin.display import NOTHING, list_link
 from django_pgbroker.conf import get_settings
@@ -37,7 +38,7 @@ def jobs_link(site: admin.AdminSite = admin.site) -> Any:
             [tag] = read_tags(obj)
         except InvalidOption:  # The add page has an unsaved object.
             return NOTHING
-        if get_settings().inline or not site.is_registered(Job):
+        if not uses_job_tables() or not site.is_registered(Job):
             return NOTHING
         settings, search = get_settings(), tag_search(tag)
         if not settings.has_several_databases:

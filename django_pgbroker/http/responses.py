@@ -15,6 +15,7 @@ from django.views.decorators.debug import sensitive_variables
 from django_pgbroker import telemetry
 from django_pgbroker.domain.errors import ActionRefused, NotPermitted, PgbrokerError
 from django_pgbroker.domain.progress import Progress
+from django_pgbroker.registry import registry
 
 type View = Callable[..., HttpResponse]
 
@@ -85,7 +86,8 @@ def json_view(method: str) -> Callable[[View], View]:
                 response["Allow"] = method
                 return response
             try:
-                return function(request, **kwargs)
+                with registry.tolerating_import_errors():
+                    return function(request, **kwargs)
             except Exception as error:  # With DEBUG, Django would send the client a traceback.
                 response = _describe_error(error)
                 if response.status_code >= 500:

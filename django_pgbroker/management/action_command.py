@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any
 
 from django.contrib.auth import get_user_model
+from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import CommandError, CommandParser, OutputWrapper
 from django.db import transaction
 from django.utils import translation
@@ -137,6 +138,7 @@ class ActionCommand(BrokerCommand):
     ``add_<slug>_arguments(parser)`` and ``perform_<slug>(options, call)``.
     """
 
+    needs_all_job_types = False
     subject = ""
     #: The noun for the target in messages.
     noun = ""
@@ -349,7 +351,12 @@ def confirm(stderr: OutputWrapper, question: str) -> None:
 
 
 def _find_user(username: str) -> UserLike:
-    users = get_user_model()
+    try:
+        users = get_user_model()
+    except ImproperlyConfigured:
+        raise CommandError(
+            "--as needs 'django.contrib.auth' in INSTALLED_APPS. Omit --as to act as the system."
+        ) from None
     if not username.isprintable():
         raise CommandError("--as: The username contains unprintable characters.", returncode=ExitCode.ERROR)
     try:

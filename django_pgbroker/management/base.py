@@ -8,8 +8,8 @@ import codecs
 import os
 import sys
 from argparse import SUPPRESS, ArgumentParser, Namespace, RawDescriptionHelpFormatter
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, nullcontext, suppress
 from io import TextIOWrapper
 from textwrap import fill
 from typing import Any, NoReturn
@@ -43,6 +43,7 @@ from django_pgbroker.management.errors import (
 )
 from django_pgbroker.management.output.text import DatabaseOutput, write_json
 from django_pgbroker.operations.databases import committing
+from django_pgbroker.registry import explain_import_error, registry
 from django_pgbroker.runtime.tracing import flush_spans
 from django_pgbroker.tenancy import ALL_TENANTS, unless_active
 
@@ -78,6 +79,8 @@ class PrintableCommand(BaseCommand):
 
     #: The text that ``--help`` shows below the options, with its line breaks, such as the format of the JSON output.
     epilog = ""
+    #: Whether the command stops if one of Celery's task modules can't be imported.
+    needs_all_job_types = True
 
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
         """Django has no hook for the parser class, so its parser becomes the parent of ours."""
@@ -109,13 +112,23 @@ class PrintableCommand(BaseCommand):
     def execute(self, *args: Any, **options: Any) -> Any:
         _refuse_inline()
         try:
-            with unless_active(ALL_TENANTS):
+            with unless_active(ALL_TENANTS), nullcontext() if self.needs_all_job_types else self._warning_of_imports():
                 return super().execute(*args, **options)
         except SystemCheckError:
             raise  # Django has formatted it with tabs and colors.
         except CommandError as error:
             error.args = (_clean(str(error)),)
             raise
+
+    @contextmanager
+    def _warning_of_imports(self) -> Iterator[None]:
+        with registry.tolerating_import_errors() as errors:
+            try:
+                yield
+            finally:
+                for error in errors:
+                    message = f"Celery tasks were treated as unknown job types. {explain_import_error(error)}"
+                    self.stderr.write(_clean(message), self.style.WARNING)
 
 
 def _refuse_inline() -> None:

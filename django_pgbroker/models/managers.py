@@ -64,8 +64,10 @@ class BrokerManager(_Manager):
             ConfigurationError: ``settings.PGBROKER`` is invalid.
         """
         rows = super().get_queryset()
-        if get_settings().inline and connections[self._db or current_database()].vendor != "postgresql":
-            rows = rows.none()  # The tables don't exist, and inline mode would store nothing in them.
+        # With a PostgreSQL alias, using() may still follow.
+        aliases = [self._db or current_database()] if get_settings().inline else connections
+        if all(connections[each].vendor != "postgresql" for each in aliases):
+            rows = rows.none()  # The tables don't exist, but a project's tests may go through all models.
         if self._db:
             return rows
         instance = self._hints.get("instance")  # type: ignore[attr-defined]

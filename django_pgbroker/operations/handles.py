@@ -251,5 +251,6 @@ class JobHandle(Generic[Result_co]):  # noqa: UP046
         return self, replace(found, state=real.state, job_type=real.job_type)
 
 
+@registry.tolerating_import_errors()
 def _keeps_no_result(name: str) -> bool:
     return name in registry.names() and not registry.get(name).store_result

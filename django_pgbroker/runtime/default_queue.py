@@ -44,7 +44,8 @@ def load_name(own: str) -> bool:
     name, expires_at = _names.get((own, queue), (None, 0.0))
     if time.monotonic() >= expires_at and not settings.inline:
         gateway = CallerGateway(settings.database_of(queue))
-        if transaction_status(gateway.connection) == TransactionStatus.INERROR:
+        connection = gateway.connection
+        if connection.vendor != "postgresql" or transaction_status(connection) == TransactionStatus.INERROR:
             return False
         with suppress(DatabaseError, InterfaceError):
             name = find_celery_name(gateway, queue)

@@ -30,6 +30,7 @@ _ALERTS_ARE_OFF = "Alerts are off. Turn DEBUG off, or set 'enabled' to True in P
 
 
 class Command(BrokerCommand):
+    needs_all_job_types = False
     help = "Check for problems and send alerts, even if no worker is running, or send a test alert."
     examples = "manage.py pgbroker_alerts check\nmanage.py pgbroker_alerts test"
     # A bad deploy that fails the system checks also keeps the workers from starting.

@@ -20,6 +20,7 @@ from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
 
 class Command(BrokerCommand):
     id_options = ("job",)
+    needs_all_job_types = False
     help = (
         "List audit log entries, newest first. The log records actions taken in the admin, by commands and from code."
     )

@@ -51,6 +51,7 @@ status. The topics and their thresholds are listed in docs/reference/events.md.
 class Command(DatabaseCommand):
     covers_all_databases = True
     exit_statuses = (*_EXIT_STATUS.values(), _FAILED)
+    needs_all_job_types = False
     help = "Check the database and workers for problems and suggest fixes. Changes nothing."
     epilog = JSON_HELP
     # The doctor is needed when something is wrong, so a failing system check must not stop it.

@@ -94,6 +94,7 @@ The exit status is 0 whenever the database can be queried.
 
 
 class Command(DatabaseCommand):
+    needs_all_job_types = False
     help = "Show the current problems, and the status of queues, workers and schedules."
     epilog = JSON_HELP
 

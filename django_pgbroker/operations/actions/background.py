@@ -4,11 +4,13 @@ from collections.abc import Mapping
 from typing import Any
 
 from django.contrib.auth import get_user_model
+from django.core.exceptions import ImproperlyConfigured
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.action_report import ActionReport
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.directives import Cancel
+from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.internal_headers import SCOPE_HEADER
 from django_pgbroker.domain.names import OUTBOX_QUEUE
 from django_pgbroker.domain.options import HIGHEST_PRIORITY, JobOptions
@@ -77,7 +79,14 @@ def read_stored_actor(stored: Mapping[str, Any]) -> Actor:
     """
     user = None
     if stored["user"] is not None:
-        user = get_user_model()._default_manager.filter(pk=stored["user"]).first()
+        try:
+            users = get_user_model()
+        except ImproperlyConfigured:
+            raise ConfigurationError(
+                f"This worker can't check the permissions of user {stored['name']!r}. Add 'django.contrib.auth' and "
+                "'django.contrib.contenttypes' to its INSTALLED_APPS."
+            ) from None
+        user = users._default_manager.filter(pk=stored["user"]).first()
         if user is None:
             raise Cancel(f"requested by user {stored['name']!r}, who no longer exists")
     return Actor(stored["name"], stored["source"], stored["reason"], user)

@@ -151,8 +151,10 @@ def send_job_enqueued(alias: str, jobs: Sequence[NewJob], ids: Sequence[int]) ->
             if alias == _committing_with_receivers.get():
                 stack.enter_context(suppress(InternalError))  # After a failed query, atomic() rolls back and raises it.
                 stack.enter_context(transaction.atomic(alias))
+            with registry.tolerating_import_errors():
+                sender = registry.find(spec.job_type)
             job_enqueued.send_robust(
-                registry.find(spec.job_type), job_id=job_id, job_type=spec.job_type, queue=spec.queue,
+                sender, job_id=job_id, job_type=spec.job_type, queue=spec.queue,
                 tenant=spec.tenant, attempt=0, using=alias,
             )  # fmt: skip
 

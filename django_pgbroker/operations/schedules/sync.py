@@ -108,6 +108,7 @@ def sync_edits(*, using: str) -> SyncReport:
 
 
 def _sync_database(alias: str, requester: Actor, *, only_edits: bool = False) -> SyncReport:
+    registry.require_all()
     declared, gateway = list_declared(alias), open_caller_gateway(alias)
     run = ActionRun(actions.SYNC_SCHEDULE, requester, gateway)
     working_copy = WorkingCopy(alias)

@@ -4,7 +4,6 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from django.apps import apps
-from django.contrib.auth.models import Group, Permission
 from django.db import router, transaction
 
 from django_pgbroker.domain.action_types import Role
@@ -42,30 +41,35 @@ def create_roles(*, dry_run: bool = False) -> list[RoleReport]:
     """Create missing groups and add missing permissions, without removing any. Return a report per role, lowest first.
 
     Raises:
-        ConfigurationError: The permissions don't exist yet, because ``migrate`` has not run.
+        ConfigurationError: ``django.contrib.auth`` is not installed, or ``migrate`` has not created the permissions.
     """
-    with transaction.atomic(using=router.db_for_write(Group)):
+    if not apps.is_installed("django.contrib.auth"):
+        raise ConfigurationError(
+            "Permission groups need 'django.contrib.auth' and 'django.contrib.contenttypes' in INSTALLED_APPS. Add "
+            "them, and run 'manage.py migrate'."
+        )
+    with transaction.atomic(using=router.db_for_write(apps.get_model("auth.Group"))):
         return [_sync_group(role, dry_run=dry_run) for role in Role]
 
 
 def _sync_group(role: Role, *, dry_run: bool) -> RoleReport:
     codenames = list_permissions(role)
     permissions = _find_permissions(codenames)
-    group = Group.objects.filter(name=role.group_name).first()
+    groups = apps.get_model("auth.Group").objects
+    group = groups.filter(name=role.group_name).first()
     is_new = group is None
     existing = set(group.permissions.values_list("pk", flat=True)) if group else set()
     missing = {codename: pk for codename, pk in permissions.items() if pk not in existing}
     if not dry_run:
         # Another process may be creating the group too. Its name is unique.
-        group = group or Group.objects.get_or_create(name=role.group_name)[0]
+        group = group or groups.get_or_create(name=role.group_name)[0]
         group.permissions.add(*missing.values())
     return RoleReport(role.group_name, is_new, tuple(sorted(missing)), len(codenames) - len(missing))
 
 
 def _find_permissions(codenames: Iterable[str]) -> dict[str, int]:
-    found = dict(
-        Permission.objects.filter(content_type__app_label=_APP, codename__in=codenames).values_list("codename", "pk")
-    )
+    permissions = apps.get_model("auth.Permission").objects
+    found = dict(permissions.filter(content_type__app_label=_APP, codename__in=codenames).values_list("codename", "pk"))
     missing = sorted(set(codenames) - set(found))
     if missing:
         raise ConfigurationError(
