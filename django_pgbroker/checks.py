@@ -11,6 +11,7 @@ from pkgutil import resolve_name
 from typing import Any
 
 from django.apps import AppConfig, apps
+from django.conf import global_settings
 from django.conf import settings as django_settings
 from django.core.checks import CheckMessage, Error, Info
 from django.core.checks import Warning as CheckWarning
@@ -323,7 +324,8 @@ def _check_vendor(key: str, alias: str) -> list[CheckMessage]:
 
 def _has_eager_tasks() -> bool:
     """Return whether the settings make Celery's or Django's tasks bypass the queue."""
-    match django_settings.is_overridden("TASKS") and django_settings.TASKS:
+    tasks = getattr(django_settings, "TASKS", None)
+    match tasks is not getattr(global_settings, "TASKS", None) and tasks:  # The default is immediate too.
         case {"default": {"BACKEND": str(path)}} if path.endswith((".ImmediateBackend", ".DummyBackend")):
             return True
     if getattr(django_settings, "CELERY_TASK_ALWAYS_EAGER", False):

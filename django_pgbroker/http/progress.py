@@ -94,6 +94,7 @@ def _read_target(target: Any) -> JobHandle | RunGroupHandle:
     )
 
 
+@registry.tolerating_import_errors()
 def _inspect(token: Token, handle: JobHandle | RunGroupHandle) -> Token:
     """Add the facts that explain a missing job later."""
     scope = active_scope.get() if is_limited() else None
