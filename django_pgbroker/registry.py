@@ -112,6 +112,9 @@ class JobType:
     #: Whether a job that is stored with the longest timeout gets that of the worker's own job type instead.
     has_workers_timeout: ClassVar[bool] = False
     has_strict_priority: ClassVar[bool] = False
+    keep_choices: ClassVar[tuple[str, ...]] = ("all", "failures", "none")
+    #: The line that is suggested if the type's history is large.
+    keep_example: ClassVar[str] = '@job("{name}", keep="failures")'
 
     name: str
     handler: Callable[..., Any]
@@ -256,7 +259,7 @@ class JobType:
             )
 
     def _check_keep(self) -> None:
-        if self.keep not in ("all", "failures", "none"):
+        if self.keep not in self.keep_choices:
             raise ConfigurationError(f"keep must be 'all', 'failures' or 'none', got {show_value(self.keep)}.")
         if self.keep != "all" and self.is_atomic:
             raise ConfigurationError(

@@ -25,6 +25,7 @@ from django_pgbroker.store.maintenance import try_task_lock
 _POLL_SECONDS = 0.005
 
 _PRUNE_INTERVAL_SECONDS = 3_600.0
+_FORECAST_INTERVAL_SECONDS = 3_600.0
 
 
 class Alerter(MaintenanceTask):
@@ -43,6 +44,7 @@ class Alerter(MaintenanceTask):
     def __init__(self) -> None:
         self._deliveries: dict[Delivery, Sequence[Alert]] = {}
         self._pruned_at = -math.inf
+        self._forecast_at = -math.inf
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
         if self._deliveries:
@@ -52,7 +54,7 @@ class Alerter(MaintenanceTask):
         with gateway.transaction():
             if not try_task_lock(gateway, self.name):
                 return TickResult(0)
-            raised = raise_alerts(gateway, self.choose_kinds(), [channel.name for channel in channels], batch)
+            raised = raise_alerts(gateway, self._take_due_kinds(), [channel.name for channel in channels], batch)
             if raised.has_more:
                 return TickResult(raised.alerts, has_more=True)
             claimed = [claim for channel in channels if (claim := self._claim(gateway, channel))]
@@ -67,6 +69,12 @@ class Alerter(MaintenanceTask):
         """Leave out the alerts about workers until those have had time to register, also after a database outage."""
         kinds = get_alert_settings().kinds
         return kinds - ABOUT_WORKERS if self.grace.seconds_left else kinds
+
+    def _take_due_kinds(self) -> Collection[AlertKind]:
+        if time.monotonic() - self._forecast_at < _FORECAST_INTERVAL_SECONDS:
+            return set(self.choose_kinds()) - {AlertKind.LARGE_HISTORY}
+        self._forecast_at = time.monotonic()
+        return self.choose_kinds()
 
     @staticmethod
     def _claim(gateway: Gateway, channel: Channel) -> tuple[Channel, Report, list[Alert]] | None:

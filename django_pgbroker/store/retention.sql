@@ -50,13 +50,11 @@ and finished_at < (select coalesce(%(upper)s::timestamptz, 'infinity'))
 ($1 || ' ' || hashtextextended(%(policy)s::text, 0)::text)
 
 
--- fragment: retention_actions
--- CTEs that apply the parameter "policy" (RetentionPolicy.as_json) to the CTE "seen", which has retention_columns and
--- is_over_quota.
--- The last one, "action", has a row for each job with a period that has ended.
+-- fragment: retention_rules
+-- The CTE "rule", from the parameter "policy" (RetentionPolicy.as_json).
 rule as materialized (
     select
-        position, states, {{ days_ago(days) }} as cutoff,
+        position, states, days, {{ days_ago(days) }} as cutoff,
         case when queues is not null then array(select id from pgbroker.queue where name = any (queues)) end as queue_ids,
         case when types is not null then array(select id from pgbroker.job_type where name = any (types)) end as type_ids,
         case when tenants is not null then array(select id from pgbroker.tenant where name = any (tenants)) end as tenant_ids
@@ -64,21 +62,32 @@ rule as materialized (
         jsonb_to_recordset(%(policy)s::text::jsonb -> 'rules')
             as (days int, states smallint[], queue text[], job_type text[], tenant text[])
     ) with ordinality as given (days, states, queues, types, tenants, position)
-),
+)
+
+
+-- fragment: first_matching_rule
+-- The rest of a query for the rule that applies to a row of "seen".
+from rule
+where seen.state = any (states)
+  and (queue_ids is null or queue_id = any (queue_ids))
+  and (type_ids is null or job_type_id = any (type_ids))
+  and (tenant_ids is null or tenant_id = any (tenant_ids))
+order by position
+limit 1
+
+
+-- fragment: retention_actions
+-- CTEs that apply the parameter "policy" (RetentionPolicy.as_json) to the CTE "seen", which has retention_columns and
+-- is_over_quota.
+-- The last one, "action", has a row for each job with a period that has ended.
+{{ retention_rules }},
 due as materialized (
     select *
     from (
         select
             id, run_group_id, culprit_id, state = {{ job.dead }} as is_dead,
             (finished_at < (select max(cutoff) from rule) and finished_at < (
-                select cutoff
-                from rule
-                where seen.state = any (states)
-                  and (queue_ids is null or queue_id = any (queue_ids))
-                  and (type_ids is null or job_type_id = any (type_ids))
-                  and (tenant_ids is null or tenant_id = any (tenant_ids))
-                order by position
-                limit 1
+                select cutoff {{ first_matching_rule }}
             ) or is_over_quota and finished_at < {{ days_ago(1) }}) is true as is_old,
             (
                 has_result and state = {{ job.completed }}

@@ -23,6 +23,7 @@ from django_pgbroker.operations.queries.problem_list import SHOWN
 from tests import factories
 from tests.admin.pages import MODELS, detail_url, list_url
 from tests.messages import mentions
+from tests.retention.growth import repeat_history
 
 pytestmark = [pytest.mark.django_db, pytest.mark.slow, pytest.mark.oldest]
 
@@ -310,3 +311,11 @@ def test_the_dashboard_makes_at_most_18_queries(staff_with):
     with CaptureQueriesContext(connection) as queries:
         assert client.get(URL).status_code == 200
     assert len(queries) <= 18
+
+
+def test_the_history_forecast_needs_the_permission_to_view_history(staff_with):
+    factories.ArchivedJobFactory(job_type__name="<b>shop.echo")
+    repeat_history()
+    headers = {"X-Pgbroker-History": "1"}
+    assert b"&lt;b&gt;shop.echo" in staff_with("view_archivedjob").get(URL, headers=headers).content
+    assert staff_with("view_queue").get(URL, headers=headers).status_code == 403

@@ -9,6 +9,7 @@ from playwright.sync_api import expect
 from django_pgbroker.models import Queue
 from tests import factories
 from tests.admin.test_dashboard import count_attempts, make_problems
+from tests.retention.growth import repeat_history
 
 pytestmark = [pytest.mark.slow, pytest.mark.browser, pytest.mark.django_db(transaction=True)]
 
@@ -79,3 +80,11 @@ def test_the_dashboard_fits_a_desktop_and_a_phone(dashboard):
         dashboard.reload()
         for selector in ("html", "#pgb-queues .pgb-card"):
             assert dashboard.locator(selector).evaluate("each => each.scrollWidth - each.clientWidth") == 0
+
+
+@pytest.mark.extended
+def test_the_history_forecast_loads_after_the_page(dashboard):
+    factories.ArchivedJobFactory(job_type__name="shop.frequent")
+    repeat_history()
+    dashboard.reload()
+    expect(dashboard.locator("#pgb-forecast")).to_contain_text("shop.frequent")

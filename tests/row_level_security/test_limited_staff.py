@@ -273,3 +273,12 @@ def test_the_dashboard_shows_only_their_errors_and_overdue_jobs(data, roles):
         assert ("Overdue" in problems(acme), "Overdue" in problems(globex)) == (False, True)
         post(acme, f"{list_url('deadletter')}redrive/")
         assert ("New error" in problems(acme), "New error" in problems(globex)) == (False, True)
+
+
+def test_the_history_forecast_needs_all_tenants(roles, data):
+    limited, root = staff("acme"), staff(username="root")
+    with roles.login("operator"):
+        assert not limited.get(HOME).context["sees_history"]
+        responses = [each.get(HOME, headers={"X-Pgbroker-History": "1"}) for each in (limited, root)]
+    assert [each.status_code for each in responses] == [403, 200]
+    assert responses[1].context["forecast"].observed_seconds

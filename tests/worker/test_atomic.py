@@ -11,6 +11,8 @@ from django_pgbroker import ConfigurationError, InvalidOption, JobState, Retry, 
 from django_pgbroker.domain.errors import ResultNotStored
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job, StatMinute
+from django_pgbroker.operations.doctor.finding import CheckContext, Level
+from django_pgbroker.operations.doctor.sessions import check_atomic_jobs
 from django_pgbroker.store.leases import reclaim_jobs
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentioning, mentions
@@ -320,3 +322,20 @@ def test_atomic_and_regular_jobs_run_in_same_worker(declare, run_until_empty, bo
     assert {handle.status() for handle in handles} == {JobState.COMPLETED}
     assert booked() == 20
     assert not [record for record in caplog.records if getattr(record, "event", "") == "lease.lost"]
+
+
+def test_the_doctor_names_a_long_atomic_job(declare, start, gate, rows):
+    def wait():
+        gate.wait()
+
+    declare("tests.plain")(wait).enqueue()
+    handle = declare(atomic=True, timeout=600)(wait).enqueue()
+    start(concurrency=2)
+    gate.wait_until_arrived(2)
+    check = partial(check_atomic_jobs, CheckContext("default", rows.gateway))
+    backdate = "update pgbroker.job set leased_at = leased_at - interval '2 minutes' where (id = %s) = %s"
+    rows.run(backdate, handle.id, False)
+    assert check().level is Level.OK
+    rows.run(backdate, handle.id, True)
+    assert (check().level, check().figures["job_id"]) == (Level.NOTICE, handle.id)
+    gate.open()

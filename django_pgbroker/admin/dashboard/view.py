@@ -4,6 +4,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 from django.contrib.admin import AdminSite
+from django.core.exceptions import PermissionDenied
 from django.http import HttpRequest
 from django.template.response import TemplateResponse
 from django.urls import reverse
@@ -19,11 +20,12 @@ from django_pgbroker.admin.navigation import NAVIGATION_MEDIA, main_pages, theme
 from django_pgbroker.admin.queue_cells import read_queue_cells
 from django_pgbroker.domain.actions import PAUSE_QUEUE, RESUME_QUEUE
 from django_pgbroker.domain.activity import RANGES
-from django_pgbroker.domain.formatting import describe_seconds
-from django_pgbroker.models import Breaker, DeadLetter, ErrorGroup, Execution, Job, Queue, Schedule
+from django_pgbroker.domain.formatting import describe_bytes, describe_seconds
+from django_pgbroker.models import ArchivedJob, Breaker, DeadLetter, ErrorGroup, Execution, Job, Queue, Schedule
 from django_pgbroker.models.managers import in_tenant, replica_alias
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.queries.activity import Latency, read_activity, read_latencies
+from django_pgbroker.operations.queries.history_size import read_forecast
 from django_pgbroker.operations.queries.queue_status import DEPTH_STATES, Depth, with_status
 from django_pgbroker.tenancy import active_scope, is_limited
 
@@ -41,6 +43,13 @@ _COUNTED_DEAD_LETTERS = 10_000
 def show_dashboard(request: HttpRequest, site: AdminSite, response: TemplateResponse) -> None:
     """Turn the site's index page for this app into the dashboard."""
     viewer = Viewer(site, request)
+    sees_history = viewer.can_view(ArchivedJob) and not is_limited()
+    # The page requests the forecast once, because it reads too much for every refresh.
+    if "X-Pgbroker-History" in request.headers:
+        if not sees_history:
+            raise PermissionDenied
+        response.template_name, response.context_data = "django_pgbroker/admin/dashboard_history.html", _history()
+        return
     queues = list(with_status(viewer.rows(Queue)).order_by("name"))
     cells = read_queue_cells(viewer, queues)
     latencies = read_latencies(queues[0]._state.db) if queues else {}
@@ -56,6 +65,7 @@ def show_dashboard(request: HttpRequest, site: AdminSite, response: TemplateResp
         "problems": find_problems(viewer, [each.status for each in cells], latencies),
         "sees_all_problems": all(map(viewer.can_view, (Job, Queue, Breaker, ErrorGroup, Schedule))),
         "dead_letters": _link_dead_letters(viewer),
+        "sees_history": sees_history,
         "sees_queues": viewer.can_view(Queue),
         "states": [state_label(state.label) for state in DEPTH_STATES],
         "queues": [
@@ -69,6 +79,16 @@ def show_dashboard(request: HttpRequest, site: AdminSite, response: TemplateResp
         response.template_name = "django_pgbroker/admin/dashboard_content.html"
     else:
         response.template_name = ["admin/django_pgbroker/app_index.html", "django_pgbroker/admin/dashboard.html"]
+
+
+def _history() -> dict[str, Any]:
+    forecast = read_forecast(ArchivedJob.objects.all().db)
+    return {
+        "forecast": forecast,
+        "size": describe_bytes(forecast.bytes),
+        "observed": describe_seconds(forecast.observed_seconds),
+        "causes": [(cause, describe_bytes(cause.bytes)) for cause in forecast.causes],
+    }
 
 
 def _activity(viewer: Viewer, queues: list[Queue]) -> dict[str, Any]:

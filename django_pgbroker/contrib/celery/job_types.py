@@ -5,17 +5,19 @@ import threading
 from collections.abc import Callable
 from dataclasses import replace
 from functools import lru_cache
+from inspect import getattr_static
 from typing import TYPE_CHECKING, Any
 
 from celery.app.task import Task
 from celery.utils.time import rate
 
+from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.conf.declarations import MAX_ATTEMPTS, MAX_SNOOZES, MAX_TIMEOUT_SECONDS
 from django_pgbroker.contrib.celery.app import get_app
 from django_pgbroker.contrib.celery.internals import without_django_fixups
 from django_pgbroker.contrib.celery.names import job_type_name
-from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.domain.errors import ConfigurationError, show_value
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.limits.rules import RateLimit
 from django_pgbroker.lazy import lazy_function
@@ -51,6 +53,7 @@ class TaskJobType(JobType):
     can_be_quarantined = False
     is_stored_by_migrate = False
     has_workers_timeout = True
+    keep_example = '@shared_task(keep="failures")'
 
 
 def import_tasks(app: Any) -> None:
@@ -89,17 +92,26 @@ def find_job_type(task_name: str) -> JobType:
     return found
 
 
-def register_remote_task(task_name: str, repeats: bool, rate_limit: Any) -> JobType:
+def register_remote_task(task_name: str, repeats: bool, rate_limit: Any, keep: str) -> JobType:
     """Return the job type of a task in Celery's worker, which may have got it after it forked this process."""
     return registry.find_loaded(job_type_name(task_name)) or registry.register(
         replace(
-            _describe_foreign_task(task_name), at_most_once=not repeats, rate_limit=read_rate(task_name, rate_limit)
+            _describe_foreign_task(task_name),
+            at_most_once=not repeats,
+            rate_limit=read_rate(task_name, rate_limit),
+            keep=keep,
         )
     )
 
 
-def list_options(task: Any) -> tuple[bool, Any]:
-    return may_repeat(task), task.rate_limit
+def list_options(task: Any) -> tuple[bool, Any, str]:
+    return may_repeat(task), task.rate_limit, read_keep(task)
+
+
+def read_keep(task: Any) -> str:
+    """Any other value than ours is no error, because a task class can have an attribute ``keep`` of its own."""
+    keep = getattr_static(task, "keep", "all")
+    return keep if keep in JobType.keep_choices else "all"
 
 
 def may_repeat(task: Any) -> bool:
@@ -127,6 +139,9 @@ def _describe_foreign_task(task_name: str) -> JobType:
 
 def _describe_task(task_name: str, task: Any) -> JobType:
     app = get_app()
+    if (keep := getattr_static(task, "keep", "all")) != read_keep(task) and not callable(keep):
+        message = f"The task keeps all its history. keep must be 'all', 'failures' or 'none', got {show_value(keep)}."
+        telemetry.warning("celery.invalid_keep", message, job_type=job_type_name(task_name))
     return TaskJobType(
         job_type_name(task_name),
         _make_handler(task),
@@ -139,6 +154,7 @@ def _describe_task(task_name: str, task: Any) -> JobType:
         rate_limit=read_rate(task_name, getattr(task, "rate_limit", None)),
         executor=ExecutorKind.PROCESS if uses_child_processes(app) else ExecutorKind.THREAD,
         on_dead=_on_dead,
+        keep=read_keep(task),
         payload_limit_bytes=MAX_MESSAGE_BYTES,
     )
 

@@ -37,6 +37,7 @@ class AlertKind(StrEnum):
     OPEN_BREAKER = "open_breaker"
     MISSED_SCHEDULE = "missed_schedule"
     SLOW_QUEUE = "slow_queue"
+    LARGE_HISTORY = "large_history"
     RESOLVED = "resolved"
 
 

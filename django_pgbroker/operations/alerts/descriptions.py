@@ -7,10 +7,11 @@ from typing import NamedTuple
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.alerts.rules import CONDITIONS, INTERRUPTIONS_REMEDY, Alert, AlertKind, Incident
-from django_pgbroker.domain.formatting import counted, describe_seconds, short_class_name
+from django_pgbroker.domain.formatting import counted, describe_bytes, describe_seconds, short_class_name
 from django_pgbroker.domain.text import abridge
 from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.operations.queries.activity import ERROR_BUDGET
+from django_pgbroker.operations.queries.history_size import Cause, Forecast
 from django_pgbroker.store import problems
 from django_pgbroker.store.gateway import Gateway
 
@@ -272,6 +273,20 @@ def _describe_slow_queue(_gateway: Gateway, alert: Alert) -> Section:
     )
 
 
+def _describe_large_history(_gateway: Gateway, alert: Alert) -> Section:
+    forecast = Forecast(**alert.details | {"causes": [Cause(*each) for each in alert.details["causes"]]})
+    return Section(
+        f"Job history will grow to about {describe_bytes(forecast.bytes)}",
+        [
+            forecast.describe(),
+            "If your database has the space, you needn't do anything. This alert isn't repeated.",
+            *(cause.describe() for cause in forecast.causes),
+        ],
+        Page("archivedjob"),
+        [("Show the current forecast", "pgbroker_doctor")],
+    )
+
+
 _DESCRIBERS: dict[str, Callable[[Gateway, Alert], Section | None]] = {
     AlertKind.NO_WORKERS: _describe_no_workers,
     AlertKind.UNSERVED_QUEUE: _describe_unserved_queue,
@@ -282,6 +297,7 @@ _DESCRIBERS: dict[str, Callable[[Gateway, Alert], Section | None]] = {
     AlertKind.OPEN_BREAKER: _describe_open_breaker,
     AlertKind.MISSED_SCHEDULE: _describe_missed_schedule,
     AlertKind.SLOW_QUEUE: _describe_slow_queue,
+    AlertKind.LARGE_HISTORY: _describe_large_history,
     AlertKind.RESOLVED: _describe_resolved,
 }
 

@@ -14,6 +14,7 @@ from django_pgbroker.domain.alerts.rules import (
     update_incident,
 )
 from django_pgbroker.operations.queries.activity import count_late_minutes, list_objectives, measure_latencies
+from django_pgbroker.operations.queries.history_size import LARGE_BYTES, forecast_history
 from django_pgbroker.operations.queries.overview import STALE_AFTER_SECONDS
 from django_pgbroker.store import problems
 from django_pgbroker.store.alerts import list_alerts, save_alerts
@@ -44,7 +45,7 @@ def raise_alerts(gateway: Gateway, kinds: Collection[AlertKind], channels: Colle
     updated = incidents | _open_incidents(changed, incidents, now)
 
     finder = _Finder(gateway, absent_seconds, stored, updated)
-    checked = set(kinds) - {AlertKind.RESOLVED}
+    checked = set(kinds) - {AlertKind.RESOLVED, AlertKind.LARGE_HISTORY}
     found = [alert for kind in checked for alert in finder.by_kind[kind]()]
     changed += update_alerts(stored, found, checked, now, incidents)
     updated |= _open_incidents(changed, incidents, now)
@@ -55,8 +56,20 @@ def raise_alerts(gateway: Gateway, kinds: Collection[AlertKind], channels: Colle
     for each in watched:
         updated[each.alert.problem] = update_incident(each, now, is_gone=each.alert.problem not in remaining)
     changed += [each.as_alert() for problem, each in updated.items() if each != incidents.get(problem)]
+    if AlertKind.LARGE_HISTORY in kinds:
+        changed += _update_history_alert(gateway, stored, now)
     save_alerts(gateway, changed, now, channels)
     return Raised(sum(each.raised_at == now for each in changed), has_more=len(groups) >= batch)
+
+
+def _update_history_alert(gateway: Gateway, stored: Sequence[Alert], now: datetime) -> Iterator[Alert]:
+    """Raise the alert only if it has no row. That is pruned once the forecast has been far lower for a week."""
+    forecast = forecast_history(gateway)
+    if previous := next((each for each in stored if each.kind == AlertKind.LARGE_HISTORY), None):
+        if forecast.bytes >= LARGE_BYTES / 2:
+            yield previous._replace(occurred_at=now)
+    elif forecast.is_large:
+        yield Alert(AlertKind.LARGE_HISTORY, "", forecast._asdict(), now, now)
 
 
 def _open_incidents(changed: Sequence[Alert], incidents: Mapping[str, Incident], now: datetime) -> dict[str, Incident]:

@@ -5,7 +5,11 @@ from django.db import connections
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.formatting import counted, describe_seconds
 from django_pgbroker.domain.pooler_options import find_session_options
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.models import Job
+from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.doctor.finding import SEVERITY, CheckContext, Finding, Level, graded, level_for
+from django_pgbroker.registry import registry
 from django_pgbroker.runtime.connections import find_pooler
 from django_pgbroker.runtime.pooled_gateway import pooler_of
 from django_pgbroker.runtime.poolers import Pooler
@@ -14,6 +18,9 @@ from django_pgbroker.store.doctor import HorizonHolder, inspect_connections, ins
 #: A transaction that is open this long keeps dead rows that slow down every claim.
 _OPEN_WARNING_SECONDS = 300.0
 _OPEN_ALARM_SECONDS = 3600.0
+
+#: Twice the default timeout of an atomic job.
+_LONG_ATOMIC_SECONDS = 60.0
 
 #: Thresholds in transactions, for snapshots whose start time the server doesn't report.
 _AGE_WARNING = 1_000_000
@@ -46,6 +53,29 @@ def check_old_snapshots(context: CheckContext) -> Finding:
         f"{counted(worst.transaction_age, 'transaction')} old.",
         _REMEDIES[worst.kind].format(holder=worst.holder),
         figures,
+    )
+
+
+def check_atomic_jobs(context: CheckContext) -> Finding:
+    """Name the longest atomic job. ``check_old_snapshots`` sets the exit status, but only knows the session."""
+    names = [name for each in registry.all() if each.is_atomic for name in each.names]
+    running = Job.objects.using(context.database).filter(state=JobState.RUNNING, job_type__name__in=names)
+    job = (
+        running.annotate(now=Clock())
+        .order_by("leased_at")
+        .values_list("id", "job_type__name", "leased_at", "now")
+        .first()
+    )
+    if job is None:
+        return Finding(Level.OK, "No atomic jobs are running.")
+    job_id, name, leased_at, now = job
+    seconds = (now - leased_at).total_seconds()
+    return graded(
+        Level.NOTICE if seconds >= _LONG_ATOMIC_SECONDS else Level.OK,
+        f"The oldest atomic job, {job_id} ({name}), has been running for {describe_seconds(seconds)}.",
+        "Its transaction holds back vacuum on every table. Split it into shorter jobs, or remove atomic=True and "
+        "commit in batches.",
+        {"job_id": job_id, "job_type": name, "seconds": seconds},
     )
 
 

@@ -4,6 +4,7 @@ from typing import Any
 
 from django_pgbroker.domain.formatting import counted, describe_age, describe_bytes, describe_seconds
 from django_pgbroker.operations.doctor.finding import SEVERITY, CheckContext, Finding, Level, graded, level_for
+from django_pgbroker.operations.queries.history_size import forecast_history
 from django_pgbroker.store.database_health import BLOATED_RATIO, read_hot_indexes, read_tables, read_vacuums
 from django_pgbroker.store.doctor import ServerStats, TableStats, inspect_server, inspect_tables
 from django_pgbroker.store.reindex import find_leftover_indexes
@@ -86,6 +87,18 @@ def check_sizes(context: CheckContext) -> Finding:
         'new rows reuse the space. To shrink the table, use pg_repack. See "Tune vacuum and remove bloat" in the '
         "documentation.",
         figures,
+    )
+
+
+def check_history_size(context: CheckContext) -> Finding:
+    """A large history is only a notice, because PostgreSQL doesn't report how much disk space is free."""
+    forecast = forecast_history(context.gateway)
+    largest = ", ".join(f"{cause.job_type} {describe_bytes(cause.bytes)}" for cause in forecast.causes)
+    return graded(
+        Level.NOTICE if forecast.is_large else Level.OK,
+        forecast.describe() + (f" Largest: {largest}." if largest else ""),
+        "; ".join(cause.describe() for cause in forecast.causes),
+        forecast._asdict() | {"causes": [cause._asdict() for cause in forecast.causes]},
     )
 
 

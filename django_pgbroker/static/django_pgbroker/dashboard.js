@@ -20,6 +20,16 @@
     refresh();
   }
 
+  async function showForecast(placeholder) {
+    const response = await fetch(location.href, { headers: { "X-Pgbroker-History": "1" }, cache: "no-store" });
+    const page = new DOMParser().parseFromString(await response.text(), "text/html");
+    placeholder.replaceWith(page.getElementById(placeholder.id) ?? placeholder);
+  }
+
+  // If the request fails, the placeholder refers to the doctor.
+  const forecast = document.getElementById("pgb-forecast");
+  if (forecast) showForecast(forecast).catch(() => {});
+
   const range = document.getElementById("pgb-range");
   range?.addEventListener("change", (event) => choose(event.target));
   range?.addEventListener("submit", (event) => {

@@ -102,10 +102,10 @@ class Link:
 
 
 class Consuming(NamedTuple):
-    """The worker's queues, and for each of its tasks, whether it may run again after a crash, and its rate limit."""
+    """The worker's queues, and for each task, whether it may run again after a crash, its rate limit and ``keep``."""
 
     queues: frozenset[str]
-    tasks: dict[str, tuple[bool, Any]]
+    tasks: dict[str, tuple[bool, Any, str]]
 
 
 class RateLimitChanged(NamedTuple):

@@ -5,6 +5,7 @@ from typing import Any, NamedTuple
 
 from django_pgbroker.contrib.celery.brokers import SENT_HEADER
 from django_pgbroker.contrib.celery.consumer.link import Finished
+from django_pgbroker.contrib.celery.job_types import read_keep
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.domain.records import ErrorRecord
 from django_pgbroker.domain.states import FAILURES, JobState, Outcome
@@ -52,6 +53,7 @@ def make_record(request: Any, queue: str, received_at: float, finished: Finished
     due = max(due, request.eta.timestamp()) if request.eta else due
     # Plain numbers are faster to pickle.
     record = Record(queue, request.type, int(outcome), int(state), max(now - seconds - due, 0.0), seconds)
-    if state is JobState.DEAD or (state is JobState.COMPLETED and getattr(request.task, "record_success", False)):
+    keeps_success = getattr(request.task, "record_success", False) and read_keep(request.task) == "all"
+    if state is JobState.DEAD or (state is JobState.COMPLETED and keeps_success):
         return record._replace(message=copy_message(queue, request.message), error=result.error, result=result.result)
     return record
