@@ -71,7 +71,7 @@ related as materialized (
         avg((
             is_plain and executions.count <= 1 and dependencies.bytes = 0
             and (names.bytes = 0 or (headers ? 'pgbroker.schedule') is true)
-            and (select true from pgbroker.job_dependency where depends_on_job_id = chosen.id limit 1) is null
+            and (select true from pgbroker.job_dependency where depends_on_job_id = chosen.id order by job_id limit 1) is null
         )::int)::float8 as omittable
     from chosen
     cross join lateral (

@@ -11,9 +11,10 @@ from tests.celery_broker.helpers import declare, job_of
 from tests.celery_worker.workers import WAIT, final_state
 from tests.maintenance.waiting import wait_until
 from tests.retention.growth import forecast, list_jobs_with_rows, repeat_history
+from tests.worker.handlers import gate
 from tests.worker.workers import run_until_empty, start
 
-__all__ = ["run_until_empty", "start"]
+__all__ = ["gate", "run_until_empty", "start"]
 
 
 @pytest.mark.slow
