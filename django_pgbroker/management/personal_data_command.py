@@ -2,24 +2,19 @@
 
 from argparse import Namespace
 from collections.abc import Sequence
-from contextlib import ExitStack
 from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
-from django.db import Error, connections
 
-from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.text import make_printable
 from django_pgbroker.management.action_command import system_actor_name
-from django_pgbroker.management.base import BrokerCommand
-from django_pgbroker.management.errors import describe_database_error
+from django_pgbroker.management.all_databases_command import AllDatabasesCommand
 from django_pgbroker.management.output.text import write_json, write_rows
 from django_pgbroker.operations.actors import read_actor
-from django_pgbroker.operations.databases import committing
 from django_pgbroker.operations.personal_data.request import RequestReader
 
 
-class PersonalDataCommand(BrokerCommand):
+class PersonalDataCommand(AllDatabasesCommand):
     def add_arguments(self, parser: CommandParser) -> None:
         parser.add_argument("--tenant", action="append", metavar="NAME", help="Select the data of this tenant.")
         parser.add_argument(
@@ -33,25 +28,11 @@ class PersonalDataCommand(BrokerCommand):
         )
         self.add_read_options(parser)
 
-    def handle(self, *args: Any, **options: Any) -> None:
-        """Run once for all databases, because they share the confirmation, the file and the legal holds."""
-        super().handle(*args, **options, only_database=options.get("database"))
-
-    def choose_databases(self, options: Namespace) -> Sequence[str]:
-        return [get_settings().database]
-
-    def run(self, options: Namespace) -> None:
-        aliases = [options.only_database] if options.only_database else get_settings().databases
+    def run_on_databases(self, options: Namespace, aliases: Sequence[str]) -> None:
+        """The databases share the confirmation, the file and the legal holds."""
         actor = read_actor(system_actor_name(), "command", options.reason)
         tenant, match = _read_once(options, "tenant"), _read_once(options, "match")
-        try:
-            with ExitStack() as stack:
-                for alias in aliases:
-                    stack.enter_context(committing(alias))
-                self.run_request(options, RequestReader(aliases, actor, tenant, match))
-        except Error as error:
-            failed = next((alias for alias in aliases if connections[alias].errors_occurred), options.database)
-            raise CommandError(describe_database_error(failed, error)) from error
+        self.run_request(options, RequestReader(aliases, actor, tenant, match))
 
     def run_request(self, options: Namespace, reader: RequestReader) -> None:
         raise NotImplementedError

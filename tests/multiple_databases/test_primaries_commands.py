@@ -248,3 +248,16 @@ def test_a_search_for_an_id_goes_to_its_database(report):
     assert found("--search report") == []
     with outage("jobs"):
         assert found(f"--search {job_id}") == []
+
+
+def test_staging_resets_all_databases_or_none(declare):
+    report = declare("shop.staged", queue="reports")(lambda: None)
+    report.enqueue()
+    with transaction.atomic():
+        report.enqueue()  # This job waits in the default database to be forwarded.
+    with outage("jobs"):
+        assert run("staging --noinput").status == 1
+
+    databases = run("staging --noinput --json").json["databases"]
+
+    assert [(databases[alias]["jobs"], Job.objects.using(alias).count()) for alias in ALIASES] == [(1, 0), (1, 0)]

@@ -26,7 +26,7 @@ from django_pgbroker.runtime.payloads import delete_file, encrypt_payload, read_
 from django_pgbroker.runtime.schedule_secrets import encrypt_definition, redact_definition
 from django_pgbroker.store.job_changes import find_job_to_clone
 from django_pgbroker.store.job_locks import LockedJob, find_existing, lock_jobs
-from django_pgbroker.store.payloads import find_sensitive_jobs, rewrite_arguments
+from django_pgbroker.store.payloads import find_folder, find_sensitive_jobs, rewrite_arguments
 from django_pgbroker.store.retention import find_detached_partitions
 from django_pgbroker.store.schedules.definitions import change_schedule, lock_schedule
 
@@ -116,6 +116,7 @@ class Reencryption:
             self.skipped[_BUSY] += 1
             return False
         rewrite_arguments(gateway, job, offload(gateway, job.id, job.job_type, new), stored.spec.version)
-        if file := json.loads(stored.arguments).get(FILE_KEY):
+        # A file in another folder belongs to the database that this one is a copy of.
+        if (file := json.loads(stored.arguments).get(FILE_KEY)) and file.startswith(f"{find_folder(gateway)[0]}/"):
             transaction.on_commit(partial(delete_file, file), using=gateway.alias)
         return True

@@ -1,0 +1,1 @@
+"""Tests for making a staging copy safe."""
