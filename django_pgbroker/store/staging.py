@@ -31,7 +31,7 @@ def cancel_work(gateway: CallerGateway, actor: str, reason: str) -> None:
     """Cancel all unfinished jobs, dead letters and run groups, and leave nothing for maintenance to continue."""
     gateway.execute("prefer_indexes")  # A restored database has no statistics.
     cause = {"actor": actor, "reason": reason}
-    after = 0
+    after: int | None = 0
     while after is not None:
         [(after,)] = gateway.fetch("cancel_copied_jobs", {"after": after, "batch": _BATCH, **cause})
     for ids in batched(_list_ids(gateway, "list_copied_dead_letters"), _BATCH):

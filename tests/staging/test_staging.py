@@ -203,3 +203,16 @@ def test_a_worker_that_registers_meanwhile_is_refused(rows):
         wait_until(rows.has_lock_waiter, "the command waits")
 
     assert (result.result().status, Job.objects.count()) == (5, 1)
+
+
+def test_the_alert_about_the_kept_history_counts_as_sent(rows):
+    rows.run("insert into pgbroker.alert values ('large_history', '', '{}', now(), now(), '[\"email\"]')")
+
+    assert (reset()["alerts"], reset()["alerts"], rows.one("select count(*) from pgbroker.alert")) == (1, 0, 1)
+
+
+def test_the_admin_shows_the_audit_entry(rows, admin_client):
+    reset()
+
+    for page in ("", f"{AuditEntry.objects.get().pk}/change/"):
+        assert admin_client.get(f"/admin/django_pgbroker/auditentry/{page}").status_code == 200
