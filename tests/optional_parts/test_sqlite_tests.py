@@ -72,7 +72,7 @@ def test_the_suite_runs(billing, runner):
 
 
 @pytest.mark.extended
-@pytest.mark.expects_errors("CommandError")
+@pytest.mark.expects_errors("CommandError", "ConfigurationError")
 def test_commands_need_eager_tasks_and_no_worker_starts(billing):
     def fail(*arguments):
         process = billing.start("-m", *arguments)
