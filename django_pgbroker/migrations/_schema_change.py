@@ -215,8 +215,8 @@ def add_permissions(app_label: str, alias: str, *, after_migrate: bool = False) 
     with suppress(DatabaseError, LookupError), transaction.atomic(alias):
         if after_migrate or apps.get_model("auth", "Permission").objects.using(alias).exists():
             if connections[alias].vendor == "postgresql":
-                with connections[alias].cursor() as cursor:
-                    cursor.execute(f"select pg_advisory_xact_lock({MIGRATE_LOCK})")
+                with connections[alias].schema_editor(atomic=False) as schema_editor:
+                    schema_editor.execute(f"select pg_advisory_xact_lock({MIGRATE_LOCK})", params=None)
             create_permissions(apps.get_app_config(app_label), verbosity=0, interactive=False, using=alias)
 
 
