@@ -20,7 +20,7 @@ OLDEST_PYTEST := .tools/oldest/bin/python -m pytest -n auto --maxprocesses=4 --p
 OLDEST_IN_CI := $(addprefix tests/, \
 	admin/test_details.py admin/test_navigation.py limit_enforcement/test_concurrency.py \
 	limit_enforcement/test_sequences.py database_configurations/test_atomic_transactions.py \
-	database_configurations/test_sessions.py management/test_doctor.py migrations/test_migrate.py models \
+	database_configurations/test_sessions.py management/test_doctor.py migrations/test_migrate.py migrations/test_backup_docs.py models \
 	outbox/test_outbox_publish.py query_plans/test_hot_path.py worker_processes/test_cut_connections.py store \
 	django_tasks_backend/test_backend.py django_tasks_backend/test_running.py \
 	row_level_security/test_role_privileges.py row_level_security/test_row_policies.py test_checks.py \

@@ -22,7 +22,7 @@ from django_pgbroker.domain.schema_locks import LOCK_TABLES, LOCK_TIMEOUT, MIGRA
 from django_pgbroker.migrations._schema_version import list_newer_versions, read_version, write_version
 from django_pgbroker.operations.databases import ignoring_inline
 from django_pgbroker.operations.setup.database_roles import apply_roles, read_access
-from django_pgbroker.operations.setup.partition_indexes import index_partitions
+from django_pgbroker.operations.setup.partition_indexes import index_partitions, list_ownership_fixes
 from django_pgbroker.tenancy import all_tenants
 
 _FOLDER = Path(__file__).parent / "sql"
@@ -149,8 +149,7 @@ class PartitionedIndexes(SchemaChange):
             and self._is_due(app_label, schema_editor, applied=False)
             and not self._is_in_schema(schema_editor)
         ):
-            for index in re.findall(r"^create index (\w+) on (\S+) ([^;]+);", str(self.sql), re.MULTILINE):
-                index_partitions(connection, *index)
+            self._index_partitions(schema_editor)
         with transaction.atomic(connection.alias):
             super().database_forwards(app_label, schema_editor, from_state, to_state)
 
@@ -163,6 +162,23 @@ class PartitionedIndexes(SchemaChange):
     ) -> None:
         with transaction.atomic(schema_editor.connection.alias):
             super().database_backwards(app_label, schema_editor, from_state, to_state)
+
+    def _index_partitions(self, schema_editor: BaseDatabaseSchemaEditor) -> None:
+        pattern = r"^create (unique )?index (\w+) on (\S+) ([^;]+);"
+        for unique, *index in re.findall(pattern, str(self.sql), re.MULTILINE):
+            index_partitions(schema_editor.connection, *index, is_unique=bool(unique))
+
+
+class PartitionedKeys(PartitionedIndexes):
+    """For a script that also alters each partition, which only its owner may do."""
+
+    def _index_partitions(self, schema_editor: BaseDatabaseSchemaEditor) -> None:
+        if fixes := list_ownership_fixes(schema_editor.connection):
+            raise CommandError(
+                "Some history partitions belong to the login of the worker that created them. Run this with that "
+                "login, then migrate again:\n" + "\n".join(fixes)
+            )
+        super()._index_partitions(schema_editor)
 
 
 def run_ddl(schema_editor: BaseDatabaseSchemaEditor, ddl: str, locks: Sequence[str] = ()) -> None:

@@ -398,11 +398,10 @@ group by head.job_type_id, head.version;
 -- index:   system catalog indexes
 select
     publication.pubname::text,
-    bool_or(relation.relispartition),
+    bool_or(named.relispartition),
     coalesce(
         array_agg(relation.relname::text order by relation.relname) filter (
             where (publication.pubupdate or publication.pubdelete)
-              and relation.relkind = 'r'
               and relation.relreplident <> 'f'
               and not exists (
                   select from pg_index
@@ -413,7 +412,10 @@ select
     )
 from pg_publication as publication
 join pg_publication_tables as published on published.pubname = publication.pubname and published.schemaname = 'pgbroker'
-join pg_class as relation on relation.relname = published.tablename and relation.relnamespace = 'pgbroker'::regnamespace
+join pg_class as named on named.relname = published.tablename and named.relnamespace = 'pgbroker'::regnamespace
+-- A partition needs its own identity, even if it is published under its parent's name.
+cross join lateral (select named.oid union select relid from pg_partition_tree(named.oid) where isleaf) as member (oid)
+join pg_class as relation on relation.oid = member.oid
 group by publication.pubname
 order by publication.pubname;
 

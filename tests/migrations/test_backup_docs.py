@@ -1,5 +1,6 @@
 """The recipes in docs/run/postgresql.md work, with real dumps and a real subscriber."""
 
+import os
 import re
 import shlex
 import subprocess
@@ -17,14 +18,18 @@ from django_pgbroker.store.partitions import ensure_partitions
 from tests.fixtures import server
 from tests.maintenance.rows import Rows
 from tests.maintenance.waiting import wait_until
-from tests.migrations.conftest import ROOT, fresh_database
+from tests.migrations.conftest import ROOT, Project, fresh_database
+from tests.migrations.test_history_keys import WITHOUT_IDENTITY
+from tests.operations_guides.deployment import read_block
 from tests.store.jobs import completed
 from tests.worker.links import make_fake_context
 
 pytestmark = pytest.mark.slow
 
 PAGE = (ROOT / "docs/run/postgresql.md").read_text()
-DUMP, RENAME, RESTORE, DROP = re.findall(r"^\$ (.*)", PAGE, re.MULTILINE)[:4]
+DUMP, RESTORE = re.findall(r"^\$ (.*)", PAGE, re.MULTILINE)[:2]
+MOVE_AND_RESTORE = read_block("run/postgresql", "Restore over a different schema", "console").splitlines()
+WITH_PRIMARY_KEYS = "0033"
 
 ADD_EXECUTION = """
 insert into pgbroker.execution (
@@ -105,8 +110,7 @@ def test_a_restore_keeps_the_keys_of_stored_jobs_and_repeats_no_key_or_token(mak
     lost = shop.claim()
     ensure_partitions(shop.gateway, "week", days_ahead=30)
 
-    for line in (RENAME, RESTORE, DROP):
-        shop.shell(line)
+    shop.shell(RESTORE)
 
     assert key_of(shop.claim()) == key_of(stored)
     shop.enqueue()
@@ -133,9 +137,50 @@ def test_plain_and_parallel_restores_work_in_an_empty_and_an_existing_database(m
         "psql --quiet --set=ON_ERROR_STOP=1 --file=shop.sql shop",
     ):
         copy = make_shop(migrate=False)
-        for line in (restore, RENAME, restore, DROP):
-            copy.shell(line)
+        copy.shell(restore)
+        copy.shell(restore)
+        assert copy.database.query(WITHOUT_IDENTITY) == []
         assert copy.claim().id == job_id
+
+
+@pytest.mark.oldest
+def test_dbrestore_works_after_partitions_were_added_and_dropped(make_shop, binaries, tmp_path, monkeypatch):
+    shop = make_shop()
+    monkeypatch.setenv("PATH", str(binaries), prepend=os.pathsep)
+    project = Project(tmp_path, shop.database, ["django_pgbroker", "dbbackup"])
+    project.configure()
+    job_id = shop.enqueue()
+    partition = shop.one(ADD_EXECUTION + "returning tableoid::regclass::text", 0)
+    partitions = shop.database.partitions()
+    project.run("-m", "django", "dbbackup")
+    acknowledge_jobs(shop.gateway, [completed(shop.claim())])
+    ensure_partitions(shop.gateway, "week", days_ahead=30)
+    shop.run(f"drop table {partition}")
+
+    project.run("-m", "django", "dbrestore", "--noinput")
+
+    assert shop.claim().id == job_id
+    assert shop.one("select count(*) from pgbroker.execution") == 1
+    assert shop.database.partitions() == partitions
+    assert shop.database.query(WITHOUT_IDENTITY) == []
+
+
+@pytest.mark.oldest
+@pytest.mark.extended
+def test_a_dump_with_primary_keys_is_restored_before_and_after_the_upgrade(make_shop):
+    shop = make_shop(migrate=False)
+    shop.database.migrate(WITH_PRIMARY_KEYS)
+    job_id = shop.enqueue()
+    shop.shell(DUMP)
+    with pytest.raises(subprocess.CalledProcessError):
+        shop.shell(RESTORE)
+
+    for lines in (MOVE_AND_RESTORE, [RESTORE]):
+        for line in lines:
+            shop.shell(line)
+        shop.database.migrate()
+        assert shop.claim().id == job_id
+        assert shop.database.query(WITHOUT_IDENTITY) == []
 
 
 @pytest.mark.extended
@@ -214,6 +259,33 @@ def test_the_remedy_for_a_stopped_subscriber_survives_new_partitions(make_shop, 
     assert subscriber.claim().lease_token > finished.lease_token
 
 
+@pytest.mark.oldest
+@pytest.mark.extended
+@pytest.mark.parametrize("schema", [[WITH_PRIMARY_KEYS], []], ids=["subscribed before the upgrade", "after it"])
+@pytest.mark.parametrize("via_root", [True, False])
+def test_updates_and_deletes_of_history_are_replicated(make_shop, subscribe, schema, via_root):
+    shop = make_shop(migrate=False)
+    shop.database.migrate(*schema)
+    shop.run(
+        "create publication shop for table pgbroker.archived_job, pgbroker.execution"
+        f" with (publish_via_partition_root = {via_root})"
+    )
+    subscriber = subscribe(shop)
+    shop.database.migrate()
+    if via_root:
+        ensure_partitions(shop.gateway, "week", days_ahead=30)
+    shop.enqueue()
+    acknowledge_jobs(shop.gateway, [completed(shop.claim())])
+    shop.run(ADD_EXECUTION, 30)
+    shop.run(ADD_EXECUTION, 300)
+    reasons = "select reason from pgbroker.execution union all select reason from pgbroker.archived_job"
+
+    for change, expected in (("update {} set reason = 'x'", [("x",)] * 4), ("delete from {}", [])):
+        for table in ("pgbroker.archived_job", "pgbroker.execution"):
+            shop.run(change.format(table))
+        wait_until(lambda rows=expected: subscriber.database.query(reasons) == rows, "the subscriber has the change")
+
+
 def test_doctor_distinguishes_safe_and_unsafe_publications(make_shop):
     shop = make_shop()
     for statement, level in [
@@ -222,6 +294,7 @@ def test_doctor_distinguishes_safe_and_unsafe_publications(make_shop):
         ("create publication shop for tables in schema public", Level.OK),
         (recipe("CREATE PUBLICATION"), Level.OK),
         (recipe("CREATE PUBLICATION") + "alter table pgbroker.job replica identity nothing", Level.ALARM),
+        (recipe("CREATE PUBLICATION") + "alter table pgbroker.execution_default replica identity default", Level.ALARM),
     ]:
         with shop.gateway.connection.transaction(force_rollback=True):
             shop.gateway.connection.execute(statement)

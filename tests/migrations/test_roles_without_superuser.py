@@ -155,3 +155,15 @@ def test_dump_and_restore(site, has_roles):
     site.check()
     assert len(site.database.query("select id from pgbroker.job join pgbroker.job_payload on job_id = id")) == 1
     assert site.run("table pgbroker.job") == 0
+
+
+@pytest.mark.extended
+def test_restore_over_the_same_database(site):
+    site.apply()
+    site.shell(DUMP)
+    site.run("select pgbroker.create_partition('execution', 'execution_1', now() + '50 days', now() + '51 days')")
+
+    site.shell(f"{RESTORE} --clean --if-exists")
+
+    site.check()
+    assert len(site.database.query("select id from pgbroker.job")) == 1

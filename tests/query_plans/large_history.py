@@ -67,7 +67,7 @@ class LargeHistory:
             + f" from generate_series(0, {size - 1}) as n"
             f" cross join lateral (select timestamptz '{lower}' + n * interval '7 days' / {size}) as moment (at)"
         )
-        self._rows.run(f"alter table pgbroker.{name} add primary key ({_KEYS[parent]})")
+        self._rows.run(f"create unique index {name}_pkey on pgbroker.{name} ({_KEYS[parent]})")
         self._rows.run(f"alter table pgbroker.{name} add check (finished_at >= '{lower}' and finished_at < '{upper}')")
         self._rows.run(
             f"alter table pgbroker.{parent} attach partition pgbroker.{name} for values from ('{lower}') to ('{upper}')"

@@ -16,7 +16,7 @@ from django_pgbroker.store.doctor import (
 _RETAINED_WAL_WARNING = 10 * 1024**3
 _RETAINED_WAL_ALARM = 100 * 1024**3
 
-_GUIDE = '"Back up, restore and replicate" in the documentation'
+_GUIDE = '"PostgreSQL care" in the documentation'
 
 
 def check_server_settings(context: CheckContext) -> Finding:
@@ -156,12 +156,7 @@ def check_restore(context: CheckContext) -> Finding:
             f"Stop the workers and producers, and advance the sequences with the script in {_GUIDE}.",
             figures,
         )
-    return Finding(
-        Level.OK,
-        "Sequences are up to date. Rename the pgbroker schema before you run `pg_restore --clean`, which cannot drop "
-        "partitioned tables.",
-        figures=figures,
-    )
+    return Finding(Level.OK, "Sequences are up to date.", figures=figures)
 
 
 def check_publications(context: CheckContext) -> Finding:
@@ -172,7 +167,8 @@ def check_publications(context: CheckContext) -> Finding:
         return Finding(
             Level.ALARM,
             f"Published tables have no replica identity, so updates and deletes fail: {', '.join(tables)}.",
-            f"Run `ALTER TABLE pgbroker.{tables[0]} REPLICA IDENTITY DEFAULT;` and see the `indexes` check.",
+            f"Run `ALTER TABLE pgbroker.{tables[0]} REPLICA IDENTITY USING INDEX name;` with the name of its primary "
+            "key or unique index, and see the `indexes` check.",
             figures,
         )
     if names := [each.name for each in publications if each.publishes_partitions]:
