@@ -13,7 +13,7 @@ from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.maintenance.base import MaintenanceTask, TickResult
 from django_pgbroker.operations.reindex import IndexChange, ReindexBusy, ReindexInterrupted, find_due_indexes, reindex
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.partitions import ensure_partitions
+from django_pgbroker.store.partitions import ensure_partitions, explain_missing_rights
 
 #: A process that is unable to reindex tries again, and logs the reason again, after this long.
 _UNAVAILABLE_SECONDS = 12 * 3600
@@ -30,6 +30,8 @@ class Partitioner(MaintenanceTask):
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Create all missing partitions, regardless of ``batch``."""
         settings = get_settings()
+        if missing := explain_missing_rights(gateway):
+            telemetry.warning("partitions.not_permitted", " ".join(missing))
         created = ensure_partitions(gateway, settings.partition_period, settings.partition_days_ahead)
         report = partial(telemetry.info, "partition.created", "Created history partitions.", names=",".join(created))
         return TickResult(len(created), reports=(report,) if created else ())

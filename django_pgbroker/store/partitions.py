@@ -80,6 +80,22 @@ def ensure_partitions(gateway: Gateway, period: str, days_ahead: int = 7, move_l
     return created
 
 
+def explain_missing_rights(gateway: Gateway) -> tuple[str, str] | None:
+    """Return the problem and its remedy if the workers' login can't create and drop partitions."""
+    found = gateway.fetch("find_logins_without_partition_rights")
+    if not found:
+        return None
+    login, owner = found[0]
+    fix = " ".join(
+        f"ALTER FUNCTION pgbroker.{each}_partition SECURITY DEFINER;" for each in ("create", "drop", "detach")
+    )
+    return (
+        f"The role {login} can't create or drop history partitions, because it doesn't own the tables. If workers use "
+        "it, history grows without limit.",
+        f"Run `{fix}` as {owner}, or set up roles with `manage.py pgbroker_dbroles apply`.",
+    )
+
+
 def in_utc(value: datetime | None) -> datetime | None:
     return value and value.astimezone(UTC)
 

@@ -139,3 +139,35 @@ order by lower(gap), periods.parent;
 -- locks:   the default partition; the parent against writers, if the period has begun
 -- index:
 select pgbroker.create_partition(%(parent)s::text, %(name)s::text, %(lower)s::timestamptz, %(upper)s::timestamptz);
+
+
+-- name: find_logins_without_partition_rights
+-- purpose: list the logins of maintenance, if none of them may create and drop partitions. Without a maintenance
+--          session, check the current role if it could run a worker
+-- params:
+-- returns: login, the owner of the history
+-- moves:
+-- locks:   none
+-- index:   system catalog indexes
+with sessions as (
+    select distinct usename as name
+    from pg_stat_activity
+    where datname = current_database() and starts_with(application_name, 'pgbroker maintenance')
+),
+logins as (
+    -- Another session may have used assume_role, which needs only membership.
+    select name, 'member' as mode from sessions where name <> session_user
+    union
+    select current_user, 'usage'
+    where session_user in (table sessions)
+        or (not exists (table sessions) and has_table_privilege('pgbroker.execution', 'insert'))
+)
+select distinct name::text, pg_get_userbyid(relowner)::text
+from logins
+join pg_class on oid = 'pgbroker.execution'::regclass
+where not exists (select from logins where pg_has_role(name, relowner, mode))
+    and exists (
+        select from pg_proc
+        where oid in (to_regproc('pgbroker.create_partition'), to_regproc('pgbroker.drop_partition')) and not prosecdef
+    )
+order by 1;

@@ -10,7 +10,7 @@ from django_pgbroker.models import AuditEntry, JobType, Queue, Tenant
 from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level
 from django_pgbroker.operations.queries.lookups import read_clock
 from django_pgbroker.store.doctor import inspect_server
-from django_pgbroker.store.partitions import Partition, list_partitions
+from django_pgbroker.store.partitions import Partition, explain_missing_rights, list_partitions
 from django_pgbroker.store.personal_data.holds import find_holds
 from django_pgbroker.store.retention import (
     DEFAULT_ROWS_BOUND,
@@ -30,7 +30,7 @@ _OVERDUE_DAYS = 2
 
 
 def check_partitions(context: CheckContext) -> Finding:
-    """Check that partitions exist for the coming days, and that there are not too many."""
+    """Check that partitions exist for the coming days, that workers can add more, and that there are not too many."""
     now = inspect_server(context.gateway).read_at
     partitions = list_partitions(context.gateway)
     ahead = {parent: _days_ahead(partitions, parent, now) for parent in _PARENTS}
@@ -38,9 +38,13 @@ def check_partitions(context: CheckContext) -> Finding:
     figures = {"days_ahead": ahead, "partitions": counts}
     min_days, max_count = min(ahead.values()), max(counts.values())
     summary = f"Partitions exist for the next {min_days:.1f} days; up to {max_count} per table."
+    level = Level.ALARM if min_days < 1 else Level.WARNING
+    if missing := explain_missing_rights(context.gateway):
+        problem, remedy = missing
+        return Finding(level, f"{summary} {problem}", remedy, figures)
     if min_days < get_settings().partition_days_ahead - 1:
         return Finding(
-            Level.ALARM if min_days < 1 else Level.WARNING,
+            level,
             summary,
             "Partitions are not being created. Run `manage.py pgbroker_reaper --once` and check for errors. Its "
             "login must have the worker role of pgbroker_dbroles, or own the tables. See also the `maintenance` check.",
