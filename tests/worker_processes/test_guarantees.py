@@ -1,4 +1,4 @@
-"""The README's guarantees about transactions, outages and dead letters, with real worker processes."""
+"""The guarantees about transactions, outages and dead letters, with real worker processes."""
 
 from datetime import timedelta
 
