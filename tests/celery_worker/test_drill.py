@@ -94,6 +94,7 @@ class Drill:
 @pytest.mark.expects_errors(
     "job.dead", "celery.sidecar_exited", *KILLED_CHILD_ERRORS, *CONNECTION_ERRORS, *LEASE_ERRORS
 )
+@pytest.mark.expects_errors("exited with 'signal 15")  # The cold shutdown after the sidecar's death ends the children.
 def test_kills_and_restarts_lose_no_task_and_leave_no_process(server, site, capsys):
     started_at = time.monotonic()
     drill = Drill(site, server)
