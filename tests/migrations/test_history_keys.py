@@ -100,6 +100,14 @@ def test_two_migrates_at_once_build_one_index(history, project):
 
 
 @pytest.mark.extended
+def test_the_build_returns_its_connection_to_djangos_pool_without_a_warning(history, project):
+    project.configure(default=history.settings(OPTIONS={"pool": True}))
+
+    assert "INTRANS" not in project.run("-m", "django", "migrate")
+    assert history.query(WITHOUT_IDENTITY) == []
+
+
+@pytest.mark.extended
 def test_the_owners_own_changes_are_kept(history):
     with history.connect() as connection:
         connection.execute("alter table pgbroker.execution_default replica identity full")

@@ -51,16 +51,17 @@ def index_partitions(
     if not gateway.run_sql(find_next):
         return
     with closing(connection.copy()) as other:
-        _wait_for_other_builds(CallerGateway(other.alias, other))
+        _wait_for_other_builds(guard := CallerGateway(other.alias, other))
         while found := gateway.run_sql(find_next):
             [(partition, name, is_invalid)] = found
             if is_invalid:
                 gateway.run_sql(f"drop index concurrently pgbroker.{name}")
             gateway.run_sql(f"create {kind} concurrently {name} on {partition} {definition}")
+        guard.run_sql("rollback")  # Django's pool warns about a connection that returns in a transaction.
 
 
 def _wait_for_other_builds(guard: CallerGateway) -> None:
-    """Take a lock until the connection closes, because two builds on one partition would deadlock.
+    """Take a lock until the transaction ends, because two builds on one partition would deadlock.
 
     The lock belongs to a transaction, which also works behind a pooler. Builds wait for older snapshots, so this
     connection must not keep one: it polls, and its last statement is not a query.
