@@ -71,6 +71,7 @@ def test_two_migrates_at_once_build_one_index(history, project):
     assert history.query(INDEXES) == ADOPTED
 
 
+@pytest.mark.extended
 def test_jobs_are_archived_while_the_type_index_is_built(database):
     archive = """
     insert into pgbroker.archived_job (
