@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import cache
+from importlib import import_module
 from traceback import walk_stack
 from types import FrameType, SimpleNamespace
 from typing import Any
@@ -238,8 +239,7 @@ def _follow_uwsgi(uwsgi: Any) -> None:
         # Its first import assigns these hooks, so a later one in wsgi.py would remove ours.
         own = {name: hook for name in ("post_fork_hook", "spooler", "mule_msg_hook") if (hook := vars(uwsgi).get(name))}
         with suppress(ImportError):
-            import uwsgidecorators  # type: ignore[import-not-found]  # noqa: F401, PLC0415
-
+            import_module("uwsgidecorators")
             if own_post_fork := own.pop("post_fork_hook", None):
                 add_hook("post_fork_hook", own_post_fork)
             vars(uwsgi).update(own)
