@@ -44,11 +44,22 @@ async def loop_in_a_thread():
     await sync_to_async(spin)()
 
 
+async def loop_that_may_not_have_started():
+    await loop_in_a_thread()
+
+
 async def wait_in_to_thread():
     await asyncio.to_thread(query_value, "select pg_sleep(60)")
 
 
-WAYS = [wait_by_await, wait_by_sql, wait_by_sleep_in_a_thread, loop_in_a_thread, wait_in_to_thread]
+WAYS = [
+    wait_by_await,
+    wait_by_sql,
+    wait_by_sleep_in_a_thread,
+    loop_in_a_thread,
+    loop_that_may_not_have_started,
+    wait_in_to_thread,
+]
 
 
 @pytest.mark.parametrize("way", WAYS)

@@ -11,7 +11,7 @@ from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextvars import ContextVar
 from functools import partial
 from queue import SimpleQueue
-from typing import Any, NamedTuple
+from typing import Any
 
 from django.db import connections
 
@@ -31,22 +31,25 @@ job_token: ContextVar[int] = ContextVar("pgbroker_job_token", default=0)
 _JOB_FINISHED = Stop(StopKind.CANCELLED, "job already finished")
 
 
-class _Call(NamedTuple):
-    token: int
-    future: Future[Any]
-    function: Callable[[], Any]
+class _Call(Future[Any]):
+    """One call and its result. ``on_late_cancel`` is called if it is cancelled after a thread has taken it."""
 
-
-class _ThreadState:
-    """The state of one thread, for other threads to read. When a thread hangs, its replacement gets a new one."""
-
-    def __init__(self) -> None:
+    def __init__(self, token: int, function: Callable[[], Any]) -> None:
+        super().__init__()
+        self.token = token
+        self.function = function
         self.region = Interruptible()
-        self.token = 0
-        self.is_cancelled = False
+        self.on_late_cancel: Callable[[_Call], None] | None = None
+        self.is_cancel_requested = False
+        self.is_statement_cancelled = False
+        self.is_stopped = False
 
-    def is_running_job(self, token: int) -> bool:
-        return self.token == token
+    def cancel(self) -> bool:
+        self.is_cancel_requested = True
+        is_cancelled = super().cancel()
+        if not is_cancelled and self.on_late_cancel:
+            self.on_late_cancel(self)
+        return is_cancelled
 
 
 class _SyncThread:
@@ -57,7 +60,10 @@ class _SyncThread:
         self.load = 0
         self._keeps_connections = keeps_connections
         self._calls: SimpleQueue[_Call | None] = SimpleQueue()
-        self.state: _ThreadState | None = None
+        #: The call that the current thread has taken.
+        self.call: _Call | None = None
+        #: Keeps a thread from being replaced once it has finished its call, because it may already be taking the next.
+        self._replacing = threading.Lock()
         self._thread: threading.Thread | None = None
         self._abandoned: list[threading.Thread] = []
 
@@ -68,60 +74,73 @@ class _SyncThread:
 
     def submit(self, call: _Call) -> None:
         self._calls.put(call)
-        if self.state is None:
-            self.start_new_thread()
+        if self._thread is None:
+            self._start_thread()
 
     def end_call(self) -> None:
         self.load -= 1
 
-    def start_new_thread(self) -> None:
-        """Start a new thread. The previous one exits after its current call."""
-        if self._thread is not None:
-            self._abandoned.append(self._thread)
-        self.state = _ThreadState()
-        self._thread = threading.Thread(target=self._work, args=(self.state,), name=self.name, daemon=True)
+    def stop(self, call: _Call) -> None:
+        """Interrupt a call once, and replace its thread in case it doesn't end. That thread exits after the call."""
+        with self._replacing:
+            if self.call is call and self._thread is not None:
+                self.call = None
+                self._abandoned.append(self._thread)
+                self._start_thread()
+        call.is_stopped = call.is_stopped or call.region.throw(_JOB_FINISHED, call.running)
+
+    def _start_thread(self) -> None:
+        self._thread = threading.Thread(target=self._work, name=self.name, daemon=True)
         self._thread.start()
 
     def close(self) -> None:
-        if self.state is not None:
+        if self._thread is not None:
             self._calls.put(None)
 
     def join(self, timeout_seconds: float) -> None:
         if self._thread is not None:
             self._thread.join(timeout_seconds)
 
-    def _work(self, state: _ThreadState) -> None:
-        while state is self.state and (call := wait_for_work(self._calls, time.monotonic())):
-            if call.future.set_running_or_notify_cancel():
-                self._perform(call, state)
+    def _work(self) -> None:
+        while self._thread is threading.current_thread() and (call := wait_for_work(self._calls, time.monotonic())):
+            self.call = call
+            if call.set_running_or_notify_cancel():
+                self._perform(call)
+            else:
+                self._forget(call)
         connections.close_all()
 
-    def _perform(self, call: _Call, state: _ThreadState) -> None:
-        state.is_cancelled = False
-        state.token = call.token
+    def _perform(self, call: _Call) -> None:
         try:
-            value = self._call(call, state)
+            value = self._call(call)
         except BaseException as error:
-            state.token = 0
-            call.future.set_exception(error)
+            self._forget(call)
+            call.set_exception(error)
         else:
-            state.token = 0
-            call.future.set_result(value)
+            self._forget(call)
+            call.set_result(value)
 
-    def _call(self, call: _Call, state: _ThreadState) -> Any:
+    def _forget(self, call: _Call) -> None:
+        with self._replacing:
+            if self.call is call:
+                self.call = None
+
+    def _call(self, call: _Call) -> Any:
         drop_dead_connections()
         process_id = os.getpid()
         try:
             try:
-                state.region.enter()
-                value = call.function()
+                call.region.enter()
+                # Checked inside the region, so that a cancelled call either doesn't start or can be interrupted.
+                value = None if call.is_cancel_requested else call.function()
             finally:
                 end_fork(process_id)
-                state.region.leave()
+                call.region.leave()
         except BaseException as error:
-            self._clean_up(state, error)
+            call.region.leave()  # An interrupt can arrive in the block above, just before it leaves.
+            self._clean_up(call, error)
             raise
-        if aliases := self._clean_up(state):
+        if aliases := self._clean_up(call):
             raise OpenTransaction(
                 "Synchronous code called from an async handler left a transaction open on "
                 f"{', '.join(aliases)}, so it was rolled back. Other jobs share this connection. Finish each "
@@ -129,8 +148,8 @@ class _SyncThread:
             )
         return value
 
-    def _clean_up(self, state: _ThreadState, error: BaseException | None = None) -> list[str]:
-        return clean_up_connections(error, closes_all=state.is_cancelled or not self._keeps_connections)
+    def _clean_up(self, call: _Call, error: BaseException | None = None) -> list[str]:
+        return clean_up_connections(error, closes_all=call.is_statement_cancelled or not self._keeps_connections)
 
 
 class SyncThreads:
@@ -158,25 +177,28 @@ class SyncThreads:
             if self._is_running(token):
                 self._pinned[token] = pinned
                 pinned.load += 1
-        self._track_caller(token)
-        call = _Call(token, Future(), function)
-        pinned.submit(call)
-        return call.future
+        return self._submit(pinned, _Call(token, function))
 
     def call_in_any_thread(self, function: Callable[[], Any]) -> Future[Any]:
         """Run a function in the least busy thread."""
         token = job_token.get()
         thread = min(self._other_threads, key=lambda thread: thread.load)
         thread.load += 1
-        self._track_caller(token)
-        call = _Call(token, Future(), function)
-        call.future.add_done_callback(lambda _: thread.end_call())
-        thread.submit(call)
-        return call.future
+        call = _Call(token, function)
+        call.add_done_callback(lambda _: thread.end_call())
+        return self._submit(thread, call)
 
-    def _track_caller(self, token: int) -> None:
-        if self._is_running(token):
-            self._callers.add(token)
+    def _submit(self, thread: _SyncThread, call: _Call) -> Future[Any]:
+        if self._is_running(call.token):
+            self._callers.add(call.token)
+            call.on_late_cancel = partial(self._stop_if_job_finished, thread)
+        thread.submit(call)
+        return call
+
+    def _stop_if_job_finished(self, thread: _SyncThread, call: _Call) -> None:
+        """A task can end before its cancellation reaches its call. ``leave`` misses a call that starts in between."""
+        if call.token not in self._callers:
+            thread.stop(call)
 
     def leave(self, token: int) -> None:
         """Stop tracking a finished job. A thread that is still running one of its calls is interrupted and replaced."""
@@ -185,38 +207,28 @@ class SyncThreads:
         self._callers.discard(token)
         if pinned := self._pinned.pop(token, None):
             pinned.load -= 1
-        for thread in self._threads_running(token):
-            state = thread.state
-            thread.start_new_thread()
-            self._throw(state, token, _JOB_FINISHED)
+        for thread, call in self._find_calls(token):
+            thread.stop(call)
 
-    def _threads_running(self, token: int) -> list[_SyncThread]:
-        return [
-            each
-            for each in (*self._sensitive_threads, *self._other_threads)
-            if each.state is not None and each.state.is_running_job(token)
-        ]
+    def _find_calls(self, token: int) -> list[tuple[_SyncThread, _Call]]:
+        threads = (*self._sensitive_threads, *self._other_threads)
+        return [(thread, call) for thread in threads if (call := thread.call) and call.token == token]
 
     def find_thread_ids(self, token: int) -> list[int | None]:
-        return [state.region.thread_id for thread in self._threads_running(token) if (state := thread.state)]
+        return [call.region.thread_id for _, call in self._find_calls(token)]
 
     def cancel_statements(self, token: int) -> None:
         """Cancel the job's statements. This can take a few seconds."""
-        for thread in self._threads_running(token):
-            if (state := thread.state) is not None:
-                state.region.run_inside(partial(self._cancel, state), partial(state.is_running_job, token))
+        for _, call in self._find_calls(token):
+            call.region.run_inside(partial(self._cancel, call), call.running)
 
-    def _cancel(self, state: _ThreadState, thread_id: int) -> None:
-        state.is_cancelled = True
+    def _cancel(self, call: _Call, thread_id: int) -> None:
+        call.is_statement_cancelled = True
         self._statements.cancel(thread_id)
 
     def throw(self, token: int, stop: Stop) -> None:
-        for thread in self._threads_running(token):
-            self._throw(thread.state, token, stop)
-
-    def _throw(self, state: _ThreadState | None, token: int, stop: Stop) -> None:
-        if state is not None:
-            state.region.throw(stop, partial(state.is_running_job, token))
+        for _, call in self._find_calls(token):
+            call.region.throw(stop, call.running)
 
     @property
     def hung_count(self) -> int:

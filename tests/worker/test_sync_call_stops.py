@@ -1,0 +1,186 @@
+"""A synchronous call that its async handler has cancelled doesn't outlive the job, however far the call had got."""
+
+import asyncio
+import threading
+import time
+
+import pytest
+from asgiref.sync import sync_to_async
+
+from django_pgbroker.domain.states import Outcome
+from django_pgbroker.worker.pools import sync_threads
+from tests.maintenance.waiting import wait_until
+from tests.worker.asyncio_pool_harness import TIMED_OUT, make_harness, query_value
+
+__all__ = ["make_harness"]
+
+SLEEPING = "select count(*) from pg_stat_activity where query = 'select pg_sleep(600)' and state = 'active'"
+
+CALLERS = {
+    "sync_to_async": lambda function: sync_to_async(function)(),
+    "not thread-sensitive": lambda function: sync_to_async(function, thread_sensitive=False)(),
+    "to_thread": asyncio.to_thread,
+}
+
+
+@pytest.fixture(params=CALLERS)
+def call(request):
+    return CALLERS[request.param]
+
+
+class Spinner:
+    """A function that runs until it is interrupted. It uses no lock, which an interrupt could leave locked."""
+
+    has_started = has_ended = is_released = False
+
+    def spin(self):
+        try:
+            self.has_started = True
+            while not self.is_released:
+                time.sleep(0.001)
+        finally:
+            self.has_ended = True
+
+
+@pytest.fixture
+def spinner(make_harness):
+    spinner = Spinner()
+    yield spinner
+    spinner.is_released = True
+
+
+@pytest.fixture
+def connection_check(monkeypatch):
+    """Hold a thread between taking a call and starting its function. Return the events "reached" and "may end"."""
+    reached, may_end = threading.Event(), threading.Event()
+    monkeypatch.setattr(sync_threads, "drop_dead_connections", lambda: reached.set() or may_end.wait(60))
+    yield reached, may_end
+    may_end.set()
+
+
+@pytest.mark.parametrize("timeout", ["the job's", "asyncio's"])
+def test_a_call_that_is_about_to_start_does_not_run_on(make_harness, call, spinner, connection_check, timeout):
+    reached, may_end = connection_check
+
+    async def handler(ctx):
+        async with asyncio.timeout(None) as own:
+            if timeout == "asyncio's":
+                asyncio.get_running_loop().call_soon(lambda: reached.wait(60) and own.reschedule(0))
+            await call(spinner.spin)
+
+    harness = make_harness(handler, sync_threads=1)
+    harness.give(1)
+    assert reached.wait(60)
+    if timeout == "the job's":
+        harness.stop(1, TIMED_OUT)
+    assert harness.take()[0].outcome is (Outcome.TIMED_OUT if timeout == "the job's" else Outcome.FAILED)
+
+    may_end.set()
+
+    wait_until(lambda: harness.pool.hung_count == 0, "its thread exits", seconds=30)
+    assert spinner.has_started == spinner.has_ended
+
+
+def test_a_queued_call_that_starts_as_its_job_ends_does_not_run_on(make_harness, spinner):
+    """asgiref lets the task end first. The cancellation reaches the call in the next iteration of the loop."""
+    may_end = threading.Event()
+
+    async def handler(ctx):
+        await sync_to_async({1: lambda: may_end.wait(60), 2: spinner.spin, 3: int}[ctx.id])()
+
+    def deliver_slowly(result):
+        may_end.set()
+        wait_until(lambda: spinner.has_started, "the thread takes the call")
+        harness.delivered.put(result)
+
+    harness = make_harness(handler, sync_threads=1)
+    harness.pool._deliver = deliver_slowly
+    harness.give(1, 2)
+    wait_until(lambda: harness.pool.running_ids() == {1, 2}, "both run")
+
+    harness.stop(2, TIMED_OUT)
+
+    assert [each.outcome for each in harness.take(2)] == [Outcome.TIMED_OUT, Outcome.COMPLETED]
+    wait_until(lambda: spinner.has_ended, "the call ends", seconds=30)
+    harness.give(3)
+    assert harness.take()[0].outcome is Outcome.COMPLETED
+
+
+def test_a_query_that_starts_just_after_the_stop_is_cancelled(broker_database, make_harness, rows, call):
+    is_blocked, may_query, may_cancel = threading.Event(), threading.Event(), threading.Event()
+
+    async def handler(ctx):
+        asyncio.get_running_loop().call_soon(lambda: is_blocked.set() or may_cancel.wait(60))
+        await call(lambda: may_query.wait(60) and query_value("select pg_sleep(600)"))
+
+    harness = make_harness(handler)
+    harness.give(1)
+    assert is_blocked.wait(60)
+    harness.stop(1, TIMED_OUT)
+    may_query.set()
+    wait_until(lambda: rows.one(SLEEPING), "the query starts")
+
+    may_cancel.set()
+
+    assert harness.take()[0].outcome is Outcome.TIMED_OUT
+    wait_until(lambda: not rows.one(SLEEPING), "the query ends", seconds=30)
+
+
+def test_an_interrupted_call_can_clean_up(broker_database, make_harness, call, spinner):
+    cleaned = []
+
+    def work():
+        try:
+            query_value("select 1")
+            spinner.spin()
+        finally:
+            cleaned.append(query_value("select 7 from pg_sleep(0.3)"))
+
+    async def handler(ctx):
+        await call(work)
+
+    def deliver_slowly(result):
+        wait_until(lambda: spinner.has_ended, "the cleanup starts")
+        harness.delivered.put(result)
+
+    harness = make_harness(handler)
+    harness.pool._deliver = deliver_slowly
+    harness.give(1)
+    wait_until(lambda: spinner.has_started, "the call starts")
+
+    harness.stop(1, TIMED_OUT)
+
+    assert harness.take()[0].outcome is Outcome.TIMED_OUT
+    wait_until(lambda: harness.pool.hung_count == 0, "its thread exits")
+    assert cleaned == [7]
+
+
+def test_a_call_that_nothing_awaits_still_starts_after_its_job(make_harness, connection_check):
+    reached, may_end = connection_check
+    ran = []
+
+    async def handler(ctx):
+        for name in ("about to start", "queued"):
+            asyncio.get_running_loop().run_in_executor(None, ran.append, name)
+        assert reached.wait(60)
+
+    assert make_harness(handler, sync_threads=1).run(1)[0].outcome is Outcome.COMPLETED
+    may_end.set()
+
+    wait_until(lambda: len(ran) == 2, "both calls run")
+
+
+def test_a_call_that_its_handler_gave_up_runs_while_the_job_does(make_harness, call, spinner):
+    finished = []
+
+    async def handler(ctx):
+        task = asyncio.create_task(call(lambda: spinner.spin() or finished.append(True)))
+        while not spinner.has_started:
+            await asyncio.sleep(0.001)
+        task.cancel()
+        await asyncio.wait([task])
+        spinner.is_released = True
+        await call(int)
+
+    assert make_harness(handler, sync_threads=1).run(1)[0].outcome is Outcome.COMPLETED
+    assert finished
