@@ -17,7 +17,7 @@ NEW_TABLES = ("job_log", "alert", "alert_channel", "revocation", "enqueue_quota"
 UNFINISHED = "select count(*) from pgbroker.job"
 
 
-@pytest.fixture(params=["0.3.0", "0.4.0"])
+@pytest.fixture(params=["0.3.0", "0.4.0", "0.5.0"])
 def release(request, releases):
     """The releases with these features."""
     return releases[request.param]

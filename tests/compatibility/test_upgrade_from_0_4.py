@@ -20,11 +20,11 @@ HAS_TYPE_INDEX = "select indisvalid from pg_index where indexrelid = 'pgbroker.a
 CELERY_VERSIONS = "select count(distinct version) from pgbroker.worker where is_celery"
 
 
-@pytest.fixture
-def versions(shop, releases, redis):
-    """The project in ``depot/`` on 0.4.0, and on the working tree."""
+@pytest.fixture(params=["0.4.0", "0.5.0"])
+def versions(request, shop, releases, redis):
+    """The project in ``depot/`` on a release with these features, and on the working tree."""
     environment = shop.keywords["environment"] | {"DJANGO_SETTINGS_MODULE": "depot.settings", "DEPOT_REDIS": redis.url}
-    return [shop(package, environment=environment) for package in (releases["0.4.0"], ROOT)]
+    return [shop(package, environment=environment) for package in (releases[request.param], ROOT)]
 
 
 def start_celery(project, queue):

@@ -19,7 +19,7 @@ jobs list; jobs list --finished; queues list; signals list; types list; types sh
 types show shop.suspect; schedules list; schedules show declared; schedules show due; schedules next; schedules sync
 schedules check --job shop.echo --arguments {arguments} --cron @daily --tz UTC
 check --dead-letters; dbroles check; export --tenant acme --output export.jsonl; holds list; reencrypt; reindex
-limits list; limits show shop.wait; holds release default --reason done
+limits list; limits show shop.wait; holds release default --reason done; staging --dry-run
 """
 
 #: Run first, to give the reads more to show and the actions something to undo.
