@@ -134,6 +134,9 @@ class LimitHistories(Histories):
     def _run_cycle(self, worker: int, outcomes: Outcomes, polls: Polls, types: tuple[str, ...], **changes) -> None:
         super()._run_cycle(worker, outcomes, polls, (*types, SYNC), **changes)
 
+    def _check_queue(self, worker: int, queue: str, types: tuple[str, ...]):
+        return super()._check_queue(worker, queue, (*types, SYNC))
+
     def _make_poller(self, queue: str, job_type_ids: str) -> QueuePoller:
         is_fair = queue == self.fair_queue
         poller = QueuePoller(queue, 1, self.broker.queues[queue], 1, 1, job_type_ids=job_type_ids, is_fair=is_fair)

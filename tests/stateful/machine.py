@@ -183,11 +183,14 @@ class Histories(RuleBasedStateMachine):
     @rule(worker=workers, queue=st.sampled_from(list(QUEUES)), types=known_types)
     def check_and_claim(self, worker: int, queue: str, types: tuple[str, ...]) -> None:
         """A check misses no job that a claim then finds."""
-        type_ids = array_of_integers(self.broker.job_types[name] for name in types)
-        wanted = self.broker.queues[queue], type_ids, array_of_integers([1] * len(types))
-        [check], before = check_queues(self.broker.sessions[worker].gateway, [wanted]), len(self.claims[worker])
+        check, before = self._check_queue(worker, queue, types), len(self.claims[worker])
         self._run_cycle(worker, [], [(queue, 5, 5, True)], types)
         assert len(self.claims[worker]) - before <= check.pending + check.due or check.token_seconds is not None
+
+    def _check_queue(self, worker: int, queue: str, types: tuple[str, ...]):
+        type_ids = array_of_integers(self.broker.job_types[name] for name in types)
+        wanted = self.broker.queues[queue], type_ids, array_of_integers([1] * len(types))
+        return check_queues(self.broker.sessions[worker].gateway, [wanted])[0]
 
     def _run_cycle(self, worker: int, outcomes: Outcomes, polls: Polls, types: tuple[str, ...], **changes) -> None:
         session = self.broker.sessions[worker]
