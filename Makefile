@@ -3,7 +3,7 @@
 PYTHON ?=
 ARGS ?=
 PYTEST_ARGS ?=
-MARKERS := not slow and not drill
+MARKERS :=
 BOOT := python3 tools/bootstrap.py
 RUN := .venv/bin/python
 export PYTHON
@@ -29,19 +29,20 @@ OLDEST_IN_CI := $(addprefix tests/, \
 	typed_arguments/test_jobs.py typed_arguments/test_values.py)
 
 # The folders of each part of `make drill`. Split a part before it takes 20 minutes.
-DRILLS := admin bench celery faults guides stateful plans processes setups
+DRILLS := admin bench celery faults guides stateful plans processes setups upgrades
 DRILL_admin := tests/admin tests/limit_management
 DRILL_bench := tests/bench
 DRILL_celery := tests/celery_differential
-DRILL_faults := tests/fault_injection tests/compatibility
-DRILL_guides := tests/operations_guides tests/metrics
+DRILL_faults := tests/fault_injection
+DRILL_guides := $(filter-out %/test_upgrade_guide.py,$(wildcard tests/operations_guides/test_*.py)) tests/metrics
 DRILL_stateful := tests/stateful tests/row_level_security
 DRILL_plans := tests/enqueue_options tests/maintenance tests/query_plans tests/store
 DRILL_processes := tests/celery_worker tests/known_bugs tests/worker_processes
 DRILL_setups := tests/project_setups
+DRILL_upgrades := tests/compatibility tests/operations_guides/test_upgrade_guide.py
 DRILL_other := $(foreach part,$(DRILLS),$(addprefix --ignore=,$(DRILL_$(part))))
 
-.PHONY: help demo test test-slow test-oldest lint docs drill bench soak stop clean
+.PHONY: help demo test test-all test-slow test-oldest lint docs drill bench soak stop clean
 .PHONY: environment oldest-environment compile-tests
 
 help: ## Show this list
@@ -52,7 +53,7 @@ environment: ## Create or update .venv
 
 # Once per environment. Otherwise each pytest process would compile the same thousands of modules at the same time.
 compile-tests: environment
-	@[ -e .venv/compiled ] || { $(RUN) -m pytest --collect-only >/dev/null 2>&1; touch .venv/compiled; }
+	@[ -e .venv/compiled ] || { $(RUN) -m pytest --quick --collect-only >/dev/null 2>&1; touch .venv/compiled; }
 
 oldest-environment:
 	@$(BOOT) --python "$(OLDEST_PYTHON)" --venv .tools/oldest --requirements requirements/oldest.txt
@@ -60,31 +61,32 @@ oldest-environment:
 demo: environment ## Run the example project until Ctrl-C (options: ARGS=--once, ARGS="'/a folder' --once", PORT=8001)
 	@$(RUN) manage.py demo $(ARGS)
 
-test: compile-tests ## Run the fast tests (to select tests: PYTEST_ARGS=tests/domain)
-	@$(PYTEST) -m "$(MARKERS)" $(PYTEST_ARGS)
+test: compile-tests ## Test the main behavior of each feature (or all of one folder: PYTEST_ARGS=tests/domain)
+	@$(PYTEST) $(if $(MARKERS),-m "$(MARKERS)",--quick) $(PYTEST_ARGS)
 
-test-slow: compile-tests ## Run the tests that start processes or use large data sets
+test-all: compile-tests ## Run every other test of behavior, including processes, faults, upgrades and a browser
+	@$(PYTEST) --not-quick $(PYTEST_ARGS)
+
+test-slow: compile-tests
 	@$(PYTEST) -m "slow and not drill" $(PYTEST_ARGS)
 
 test-oldest: oldest-environment ## Run the core tests on the oldest supported Python, Django, psycopg and PostgreSQL
 	@$(OLDEST_PYTEST) -m "(not slow or oldest) and not drill" $(OLDEST_IN_CI) $(PYTEST_ARGS)
 
 drill: ## Run all drills, or one part with `make drill-PART` (for longer random runs: DRILL_SECONDS=3600)
-	@$(MAKE) --no-print-directory --keep-going $(DRILLS:%=drill-%) drill-other drill-extended drill-oldest drill-released
+	@$(MAKE) --no-print-directory --keep-going $(DRILLS:%=drill-%) drill-other drill-oldest drill-released
 
 # Each of these drills can keep several cores busy.
 $(DRILLS:%=drill-%) drill-other: drill-%: compile-tests
-	@$(PYTEST) --maxprocesses=4 -m "drill and not extended" -o faulthandler_timeout=0 $(DRILL_$*) $(PYTEST_ARGS)
+	@$(PYTEST) --maxprocesses=4 -m drill -o faulthandler_timeout=0 $(DRILL_$*) $(PYTEST_ARGS)
 
-drill-extended: compile-tests
-	@$(PYTEST) -m "drill and extended" -o faulthandler_timeout=600 $(PYTEST_ARGS)
+drill-extended: test-all
 
 drill-released: environment ## Run the last release's own tests on this code (or an earlier one's: ARGS=--release=0.3.0)
 	@$(RUN) -m tests.compatibility.released_tests $(ARGS) $(PYTEST_ARGS)
 
 drill-oldest: oldest-environment
-	@$(OLDEST_PYTEST) -m "(not slow and not drill) or (oldest and (extended or not drill))" \
-		$(addprefix --ignore=,$(OLDEST_IN_CI)) $(PYTEST_ARGS)
+	@$(OLDEST_PYTEST) -m "(not slow or oldest) and not drill" $(addprefix --ignore=,$(OLDEST_IN_CI)) $(PYTEST_ARGS)
 
 bench: ## Compare speed with other job queues, in about an hour (options: ARGS=--help)
 	@$(BOOT) --venv .tools/bench/venv --requirements requirements/bench.txt

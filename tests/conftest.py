@@ -3,13 +3,14 @@
 import gc
 import signal
 
+import django
 import hypothesis
 import pytest
 from django.conf import settings
 
 pytest_plugins = [
     "tests.fixtures.parallel",
-    "tests.fixtures.extended",
+    "tests.fixtures.levels",
     "tests.fixtures.server",
     "tests.fixtures.database",
     "tests.fixtures.schedules",
@@ -17,6 +18,13 @@ pytest_plugins = [
     "tests.fixtures.hidden_work",
     "tests.fixtures.worker_logs",
 ]
+
+pytest.register_assert_rewrite(
+    "tests.operations_guides.deployment",
+    "tests.stateful.feature_machine",
+    "tests.stateful.limit_machine",
+    "tests.stateful.machine",
+)
 
 # No deadlines and no randomness. Use `--hypothesis-profile default` to search for new examples.
 hypothesis.settings.register_profile(
@@ -30,6 +38,14 @@ def pytest_configure():
     signal.signal(signal.SIGINT, signal.default_int_handler)
     # The default hasher takes about a second per password. It is still needed to read the demo's password.
     settings.PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher", *settings.PASSWORD_HASHERS]
+
+
+@pytest.fixture
+def mailoutbox(mailoutbox, settings):
+    """Django 6.1 warns if mail is sent without the setting ``MAILERS``."""
+    if django.VERSION >= (6, 1) and not hasattr(settings, "MAILERS"):
+        settings.MAILERS = {"default": {"BACKEND": "django.core.mail.backends.locmem.EmailBackend"}}
+    return mailoutbox
 
 
 @pytest.hookimpl(wrapper=True)

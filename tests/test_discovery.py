@@ -84,7 +84,7 @@ def test_an_installed_package_whose_jobs_module_is_left_out_is_reported(tmp_path
     assert "['tasks', 'jobs']" in warning.hint
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_a_wrong_path_names_the_setting(start):
     assert "JOB_MODULES" in start("shop.nothing").stderr.splitlines()[-1]
 

@@ -24,7 +24,6 @@ UNKNOWN_KEY = ("{'LEASE_SECOND': 60}", "LEASE_SECONDS")
 UNKNOWN_ALIAS = ("{'DATABASE': 'job'}", "DATABASES")
 
 
-@pytest.mark.extended(except_ids=["unknown key-wsgi"])
 @pytest.mark.parametrize(
     ("code", "value", "message"),
     [

@@ -12,7 +12,7 @@ permissions:
 jobs:
   checks:
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 90
     # .ci/run installs PostgreSQL 15 and the other programs from this Debian release, as root.
     container:
       image: debian:bookworm

@@ -51,9 +51,6 @@ def test_every_action_has_an_admin_url():
     assert {address.action for address in ACTION_URLS} == set(ACTIONS) - {SYNC_SCHEDULE, REENCRYPT_JOB}
 
 
-@pytest.mark.extended(
-    except_ids=["deadletter-job.redrive-list", "worker-worker.drain-one", "schedule-schedule.backfill-one"]
-)
 @each_address
 def test_only_a_post_by_staff_with_a_csrf_token_changes_anything(operator: Client, address: ActionURL):
     row = address.make_row()
@@ -78,19 +75,6 @@ def test_only_a_post_by_staff_with_a_csrf_token_changes_anything(operator: Clien
     assert snapshot_rows() == before
 
 
-@pytest.mark.extended(
-    except_ids=[
-        "deadletter-job.redrive-list",
-        "errorgroup-job.discard-one",
-        "job-job.cancel-one",
-        "job-job.reveal-one",
-        "job-job.enqueue-list",
-        "limit-limit.set-list",
-        "queue-queue.purge-one",
-        "schedule-schedule.create-list",
-        "worker-worker.stop-one",
-    ]
-)
 @each_address
 def test_other_permissions_do_not_allow_the_action(staff_with: Callable[..., Client], address: ActionURL):
     row = address.make_row()
@@ -126,7 +110,6 @@ def test_view_and_action_permissions_suffice_and_the_user_is_audited(
     assert entry.actor == f"staff-{'-'.join(permissions)}"
 
 
-@pytest.mark.extended(except_ids=["job-job.retry-list", "job-job.move-one", "rungroup-run_group.redrive-one"])
 @each_address
 @pytest.mark.usefixtures("receipts")
 def test_button_is_shown_only_with_permission(staff_with: Callable[..., Client], address: ActionURL):

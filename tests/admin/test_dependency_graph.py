@@ -70,7 +70,7 @@ def test_a_small_chord_shows_each_job_and_where_they_join(operator, steps):
         assert operator.get(link.get("href")).status_code == 200
 
 
-@pytest.mark.parametrize("size", [6, pytest.param(10_000, marks=pytest.mark.extended)])
+@pytest.mark.parametrize("size", [6, pytest.param(10_000, marks=pytest.mark.slow)])
 def test_a_fan_out_is_one_node(operator, steps, size, django_assert_max_num_queries):
     start, work, end = steps
     group(chain(start, group([work] * size, name="inner"), end), name="flow").enqueue()

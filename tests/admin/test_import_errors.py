@@ -22,14 +22,13 @@ def broken(operator, settings):
     registry.load_later(None)
 
 
-@pytest.mark.extended(except_ids=["job", "schedule"])
 @pytest.mark.parametrize("model", MODELS)
 def test_pages_open(operator, model):
     for url in (url_of(model, make_row(model)), list_url(model), f"{list_url(model)}?q=a", "/admin/django_pgbroker/"):
         assert operator.get(url).status_code == 200
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "address", [each for each in ACTION_URLS if each.is_for_row and each.action.name != "job.reveal"], ids=str
 )

@@ -360,7 +360,6 @@ def test_old_jobs_are_found_behind_newer_ones(operator, short_scans):
     assert ids(get(operator, q="old=1")) == newest_first(scheduled, just_finished)
 
 
-@pytest.mark.extended
 def test_paging_lists_each_match_once(operator, short_scans, monkeypatch):
     monkeypatch.setattr(JobAdmin, "list_per_page", 3)
     queues = [factories.QueueFactory(name=name) for name in "ab"]
@@ -417,7 +416,6 @@ def test_large_payloads_shorten_a_batch(operator, short_scans):
     assert walk(operator, q="n=1") == newest_first(*jobs)
 
 
-@pytest.mark.extended
 def test_odd_input_never_fails(operator):
     in_each_table()
     for query in [

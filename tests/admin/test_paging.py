@@ -244,7 +244,6 @@ FILL: dict[str, Callable[[int], Any]] = {
 BY_QUEUE = [(model, "queue") for model in ("job", "archivedjob", "deadletter", "execution")]
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     ("model", "parameter"),
     [(model, "") for model in MODELS]

@@ -49,14 +49,13 @@ def test_view_permission_grants_list_and_detail_pages(staff_with: Callable[..., 
     assert browser.get(address).status_code == 200
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize("model", MODELS)
 def test_model_permissions_do_not_allow_direct_writes(staff_with: Callable[..., Client], model: str):
     browser = staff_with(*[f"{action}_{model}" for action in ("view", "add", "change", "delete")])
     assert_writes_are_refused(browser, model)
 
 
-@pytest.mark.extended(except_ids=["job", "schedule"])
 @pytest.mark.parametrize("model", MODELS)
 def test_superuser_cannot_write_directly(operator: Client, model: str):
     assert_writes_are_refused(operator, model)

@@ -267,7 +267,7 @@ def test_late_attempts_miss_the_objective_unless_they_followed_one_restart(site,
     assert len(site.check()) == emails
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_a_thousand_errors_and_schedules_share_one_email(site, schedules):
     for number in range(1_000):
         schedules.add(f"s{number}", cron="* * * * *", since=schedules.now - timedelta(minutes=10))

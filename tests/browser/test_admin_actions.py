@@ -35,7 +35,6 @@ def expect_message(page: Page, value: object) -> None:
     expect(page.locator(".messagelist .success")).to_contain_text(re.compile(rf"\b{value}\b"))
 
 
-@pytest.mark.extended
 def test_a_queue_is_paused_with_a_reason_and_resumed(page: Page):
     queue = factories.QueueFactory(name="mail")
     page.goto("queue/")
@@ -55,7 +54,6 @@ def test_a_queue_is_paused_with_a_reason_and_resumed(page: Page):
     assert [entry.action for entry in AuditEntry.objects.order_by("id")] == ["queue.pause", "queue.resume"]
 
 
-@pytest.mark.extended
 def test_a_dead_letter_is_redriven(page: Page):
     two = factories.ArchivedJobFactory(dead=True)
     page.goto(f"deadletter/{two.pk}/change/")
@@ -70,7 +68,6 @@ def test_a_dead_letter_is_redriven(page: Page):
     assert jobs[two.pk].max_attempts - jobs[two.pk].attempt == 1
 
 
-@pytest.mark.extended
 def test_cancel_requires_a_reason(page: Page):
     waiting = factories.JobFactory()
     page.goto(f"job/{waiting.pk}/change/")
@@ -85,7 +82,6 @@ def test_cancel_requires_a_reason(page: Page):
     assert mentions(ArchivedJob.objects.get().reason, "root", "ordered twice")
 
 
-@pytest.mark.extended
 def test_leaving_the_confirmation_page_changes_nothing(page: Page):
     waiting = factories.JobFactory()
     page.goto(f"job/{waiting.pk}/change/")
@@ -96,7 +92,6 @@ def test_leaving_the_confirmation_page_changes_nothing(page: Page):
     assert not AuditEntry.objects.exists()
 
 
-@pytest.mark.extended
 def test_selected_dead_letters_are_discarded(page: Page):
     dead = factories.ArchivedJobFactory.create_batch(3, dead=True)
     page.goto("deadletter/")
@@ -112,7 +107,6 @@ def test_selected_dead_letters_are_discarded(page: Page):
     assert [each.pk for each in ArchivedJob.objects.filter(state=JobState.DEAD)] == [dead[2].pk]
 
 
-@pytest.mark.extended
 def test_all_jobs_matching_a_filter_are_moved(page: Page):
     factories.QueueFactory(name="slow")
     mail = factories.QueueFactory(name="mail")
@@ -138,7 +132,6 @@ def receipts() -> Any:
     registry.forget("shop.print_receipt")
 
 
-@pytest.mark.extended
 @pytest.mark.usefixtures("receipts")
 def test_enqueue_form_shows_errors_and_then_enqueues(page: Page):
     page.goto("job/")
@@ -184,7 +177,6 @@ def test_schedule_is_previewed_and_then_created(page: Page):
     assert Schedule.objects.get().definition["expires"] == 7_200
 
 
-@pytest.mark.extended
 @pytest.mark.usefixtures("receipts")
 def test_stored_markup_is_displayed_as_text(page: Page):
     dead = factories.ArchivedJobFactory(

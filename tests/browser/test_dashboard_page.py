@@ -24,7 +24,6 @@ def dashboard(theme, page):
     return page
 
 
-@pytest.mark.extended
 def test_a_refresh_keeps_focus_scroll_position_and_typed_text(dashboard):
     dashboard.set_viewport_size({"width": 1280, "height": 400})
     search = dashboard.locator(".pgb-dashboard [name=q]")
@@ -45,7 +44,6 @@ def test_a_refresh_keeps_focus_scroll_position_and_typed_text(dashboard):
     assert button.bounding_box()["y"] == pytest.approx(top, abs=2)
 
 
-@pytest.mark.extended
 def test_choose_a_range_and_pause_a_queue_by_keyboard(dashboard):
     total = dashboard.locator("#pgb-chart-throughput .pgb-totals a")
     dashboard.locator("button[value='6h']").press("Enter")
@@ -64,7 +62,6 @@ def test_choose_a_range_and_pause_a_queue_by_keyboard(dashboard):
     assert Queue.objects.get(name="mail").is_paused
 
 
-@pytest.mark.extended
 def test_an_expired_session_is_reported(dashboard):
     expect(dashboard.locator("#pgb-refresh-failed")).to_be_hidden()
     Session.objects.all().delete()
@@ -72,7 +69,6 @@ def test_an_expired_session_is_reported(dashboard):
     expect(dashboard.locator("#pgb-refresh-failed")).to_be_visible()
 
 
-@pytest.mark.extended
 def test_the_dashboard_fits_a_desktop_and_a_phone(dashboard):
     make_problems("x" * 80)
     for width in (1280, 390):
@@ -82,7 +78,6 @@ def test_the_dashboard_fits_a_desktop_and_a_phone(dashboard):
             assert dashboard.locator(selector).evaluate("each => each.scrollWidth - each.clientWidth") == 0
 
 
-@pytest.mark.extended
 def test_the_history_forecast_loads_after_the_page(dashboard):
     factories.ArchivedJobFactory(job_type__name="shop.frequent")
     repeat_history()

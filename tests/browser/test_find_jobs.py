@@ -7,7 +7,7 @@ from playwright.sync_api import Page, expect
 from tests import factories
 from tests.browser.test_layout import DESKTOP, PHONE, overflow_width
 
-pytestmark = [pytest.mark.extended, pytest.mark.browser, pytest.mark.django_db(transaction=True)]
+pytestmark = [pytest.mark.slow, pytest.mark.browser, pytest.mark.django_db(transaction=True)]
 
 
 def test_filter_and_search_by_keyboard(theme: str, page: Page):

@@ -13,7 +13,7 @@ from tests.worker.workers import quick_settings, run_until_empty, start
 
 __all__ = ["declare", "gate", "quick_settings", "run_until_empty", "start"]
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture

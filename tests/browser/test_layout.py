@@ -11,7 +11,7 @@ from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy
 from tests import factories
 from tests.admin.pages import MODELS, make_row, url_of
 
-pytestmark = [pytest.mark.extended, pytest.mark.browser, pytest.mark.django_db(transaction=True)]
+pytestmark = [pytest.mark.slow, pytest.mark.browser, pytest.mark.django_db(transaction=True)]
 
 DESKTOP, PHONE = {"width": 1280, "height": 900}, {"width": 390, "height": 844}
 

@@ -51,7 +51,6 @@ def test_export_button_shows_progress_and_then_a_download_link(page, start, gate
     assert [row.split(",")[:2] for row in rows] == [["file", "lines"], ["a.py", "1"], ["<b>.py", "1"]]
 
 
-@pytest.mark.extended
 def test_inserted_bars_survive_errors_and_stop_polling_under_a_nonce_policy(page, site, declare, monkeypatch):
     monkeypatch.setattr(policy, "POLICY", "default-src 'self'; script-src 'nonce-n0nce'")
     ping = declare("tests.ping")(lambda: None)

@@ -26,7 +26,6 @@ def brightness(element: Locator, name: str) -> float:
     return float(element.evaluate(script, name))
 
 
-@pytest.mark.extended
 def test_a_bulk_action_runs(page: Page):
     cancelled, kept = factories.JobFactory.create_batch(2)
     page.goto("job/")
@@ -40,7 +39,6 @@ def test_a_bulk_action_runs(page: Page):
     assert list(Job.objects.all()) == [kept]
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(("chosen", "system"), [("light", "dark"), ("dark", "light")])
 def test_inputs_and_badges_follow_the_chosen_mode(page: Page, chosen, system):
     factories.ScheduleFactory()
@@ -59,7 +57,6 @@ def test_inputs_and_badges_follow_the_chosen_mode(page: Page, chosen, system):
         assert abs(brightness(field, "color") - background) > 0.5
 
 
-@pytest.mark.extended
 def test_filters_open_by_keyboard(page: Page):
     factories.ErrorGroupFactory()
     page.goto("errorgroup/")

@@ -1,5 +1,6 @@
 """Queues that stay on Redis or RabbitMQ, and the Celery workers that serve them."""
 
+import gc
 import traceback
 from contextlib import ExitStack
 from datetime import UTC, datetime
@@ -41,9 +42,10 @@ def redis(tmp_path_factory):
         with RedisClient.from_url(server.start().url) as client:
             client.config_set("proto-max-bulk-len", "16mb")
         yield server
+        gc.collect()  # Results unsubscribe when they are collected, which would stall a later test.
 
 
-@pytest.fixture(params=["redis", pytest.param("rabbitmq", marks=pytest.mark.extended)])
+@pytest.fixture(params=["redis", "rabbitmq"])
 def broker(request):
     return request.getfixturevalue(request.param)
 
@@ -170,7 +172,6 @@ def test_a_rollback_discards_only_the_outbox_message(echo, route, broker, queue)
     assert not ArchivedJob.objects.exists()
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("way", ["direct", "outbox"])
 def test_a_quorum_queue_is_declared_as_one(app, echo, route, rabbitmq, way):
     route(rabbitmq.url)
@@ -184,7 +185,6 @@ def test_a_quorum_queue_is_declared_as_one(app, echo, route, rabbitmq, way):
     wait_until(lambda: rabbitmq.take(f"{way}-quorum"), "the message arrives")
 
 
-@pytest.mark.extended
 def test_the_outbox_leaves_the_default_queue_to_celery(app, echo, route, rabbitmq):
     route(rabbitmq.url)
 
@@ -195,7 +195,6 @@ def test_the_outbox_leaves_the_default_queue_to_celery(app, echo, route, rabbitm
         kombu.Queue("celery", max_priority=9)(plain.default_channel).declare()
 
 
-@pytest.mark.extended
 def test_both_kinds_of_worker_cooperate(app, route, broker, start_celery, queue):
     route(broker.url)
     direct, relayed, drained = f"direct-{queue}", f"outbox-{queue}", f"old-{queue}"
@@ -226,7 +225,6 @@ def test_both_kinds_of_worker_cooperate(app, route, broker, start_celery, queue)
     assert "Traceback" not in worker.output
 
 
-@pytest.mark.extended
 def test_a_worker_with_its_own_broker_url_is_plain_celery(app, route, redis, start_celery, queue):
     route(redis.url)
     start_celery(f"direct-{queue},{queue}", "-b", redis.url)

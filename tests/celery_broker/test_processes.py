@@ -33,8 +33,8 @@ def start(app, tmp_path, events):
     environment = {"DJANGO_SETTINGS_MODULE": "tests.celery_broker.settings", "SCENARIO_CELERY": json.dumps(celery)}
     started = []
 
-    def start(**settings):
-        arguments = ("pgbroker_worker", "--child-processes", "1")
+    def start(*flags, **settings):
+        arguments = ("pgbroker_worker", "--child-processes", "1", *flags)
         started.append(ManageProcess(arguments, settings, database_of_this_run(), environment))
         return started[-1].wait_until_ready()
 
@@ -64,14 +64,14 @@ def test_a_worker_from_start_to_shutdown(app, start, events):
     assert events().count("limited") == 1
 
 
-@pytest.mark.extended(except_ids=["child"])
 @pytest.mark.parametrize("victim", ["worker", "child"])
 @pytest.mark.expects_errors("job.dead")
 def test_only_a_task_with_acks_late_runs_again_after_a_crash(app, start, events, victim):
     results = {}
     for name in (f"kill_{victim}", f"kill_{victim}_late"):
         if victim == "worker" or not results:
-            worker = start(**SHORT_LEASE)
+            # A worker that is killed just after it has reclaimed a task doesn't store that task's result.
+            worker = start(*(["--no-maintenance"] if victim == "worker" else []), **SHORT_LEASE)
         results[name] = app.send_task(name, [name])
         if victim == "worker":
             assert worker.wait() == -signal.SIGKILL
@@ -90,7 +90,6 @@ def test_only_a_task_with_acks_late_runs_again_after_a_crash(app, start, events,
     assert app.AsyncResult(early.id).get(**WAIT) == "survived"
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("name", ["out_of_memory", "out_of_memory_late"])
 @pytest.mark.expects_errors("job.dead")
 def test_crashes_quarantine_neither_a_task_nor_its_name(app, start, name):
@@ -101,7 +100,6 @@ def test_crashes_quarantine_neither_a_task_nor_its_name(app, start, name):
     assert app.send_task(name, [False]).get(**WAIT) == "healthy"
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("job.dead")
 def test_a_task_that_a_shutdown_interrupts_is_not_run_again(app, start, events):
     worker = start(DRAIN_SECONDS=0.2)
@@ -114,7 +112,6 @@ def test_a_task_that_a_shutdown_interrupts_is_not_run_again(app, start, events):
     assert job_of(result).status() is JobState.DEAD
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("job.dead")
 def test_the_time_limit_of_a_call_and_terminate(app, start, events):
     start()
@@ -131,7 +128,6 @@ def test_the_time_limit_of_a_call_and_terminate(app, start, events):
     assert (events().count("timed"), events().count("task_revoked")) == (1, 1)
 
 
-@pytest.mark.extended
 def test_the_celery_program(app, start, events, tmp_path):
     def celery(*arguments):
         environment = {"DJANGO_SETTINGS_MODULE": "tests.celery_broker.settings", "C_FORCE_ROOT": "1"}

@@ -12,7 +12,7 @@ from tests.worker_processes.processes import database_of_this_run
 
 __all__ = ["jobs_database_name", "make_fleet", "primaries", "redis"]
 
-pytestmark = [pytest.mark.slow, pytest.mark.extended]
+pytestmark = pytest.mark.slow
 
 
 def test_records_go_to_the_database_of_their_queue(redis, site, make_fleet, jobs_database_name):

@@ -9,7 +9,7 @@ from tests.row_level_security.roles import applied_roles, roles
 
 __all__ = ["applied_roles", "make_fleet", "redis", "roles"]
 
-pytestmark = [pytest.mark.slow, pytest.mark.extended]
+pytestmark = pytest.mark.slow
 
 
 def test_each_tenant_sees_and_redrives_its_own_dead_letter(redis, site, roles, make_fleet):

@@ -103,7 +103,6 @@ def test_two_workers_record_outcomes_and_redrive_to_the_broker(broker, site, mak
     assert site.app.control.ping(timeout=0.01) == []
 
 
-@pytest.mark.extended
 def test_failures_are_grouped_and_alerted_without_another_process(broker, make_fleet, webhook):
     fleet = make_fleet(broker.url, ALERTS={"webhooks": [f"http://127.0.0.1:{webhook.server_port}/"]})
     for number in range(20):
@@ -116,7 +115,6 @@ def test_failures_are_grouped_and_alerted_without_another_process(broker, make_f
     assert set(DeadLetter.objects.values_list("fingerprint", flat=True)) == {ErrorGroup.objects.get().fingerprint}
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors(*KILLED_CHILD_ERRORS, *TIME_LIMIT_ERRORS)
 def test_outcomes_that_only_the_main_process_sees(broker, site, make_fleet):
     fleet = make_fleet(broker.url)
@@ -136,7 +134,6 @@ def test_outcomes_that_only_the_main_process_sees(broker, site, make_fleet):
     assert DeadLetter.objects.count() == 3
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"])
 def test_a_warm_shutdown_records_the_last_task(site, fleet, pool):
     worker = fleet.start(f"-P {pool} -c 2")
@@ -153,7 +150,6 @@ def test_a_warm_shutdown_records_the_last_task(site, fleet, pool):
     assert (worker.wait(), totals()["completed"]) == (0, 2)
 
 
-@pytest.mark.extended
 def test_tasks_run_while_the_database_hangs_from_the_start_or_later(broker, site, make_fleet):
     fleet = make_fleet(broker.url)
     with closing(Proxy(database_of_this_run())) as proxy:
@@ -173,7 +169,6 @@ def test_tasks_run_while_the_database_hangs_from_the_start_or_later(broker, site
     assert worker.has_logged("records=51")
 
 
-@pytest.mark.extended
 def test_the_recorder_outlives_a_killed_worker_until_it_has_written_everything(site, fleet):
     worker = fleet.start("-P solo")
     fleet.send("fail", 1)
@@ -185,7 +180,6 @@ def test_the_recorder_outlives_a_killed_worker_until_it_has_written_everything(s
     assert totals() == {"failed": 1, "dead": 1}
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("celery.sidecar_exited")
 def test_a_frozen_recorder_stops_no_task_and_a_dead_one_stops_the_worker(site, fleet):
     worker = fleet.start("-P solo")
@@ -210,7 +204,6 @@ def test_a_frozen_recorder_stops_no_task_and_a_dead_one_stops_the_worker(site, f
     assert worker.wait() == 1
 
 
-@pytest.mark.extended
 def test_a_worker_with_its_own_broker_url_records_a_queue_behind_an_exchange(site, fleet):
     binding = {"exchange": "tasks", "exchange_type": "topic", "routing_key": "images.#"}
     site.app.conf.task_queues = queues = {fleet.queue: binding}
@@ -224,7 +217,6 @@ def test_a_worker_with_its_own_broker_url_records_a_queue_behind_an_exchange(sit
     site.wait_for("a", times=2)
 
 
-@pytest.mark.extended
 def test_tasks_and_redrives_pass_through_the_outbox(broker, site, make_fleet):
     outbox = {"relay": {"url": broker.url, "celery": True}}
     fleet = make_fleet(broker.url, OUTBOX=outbox, CELERY_BROKERS={"fast*": "relay"})
@@ -239,7 +231,6 @@ def test_tasks_and_redrives_pass_through_the_outbox(broker, site, make_fleet):
     assert ArchivedJob.objects.filter(queue__name="outbox").count() == 2
 
 
-@pytest.mark.extended
 def test_the_jobs_from_before_the_move_are_sent_to_the_broker(fleet, settings):
     settings.PGBROKER = {}
     waiting = fleet.send("add", 1, 2, expires=600)

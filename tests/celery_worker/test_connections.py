@@ -15,7 +15,7 @@ from tests.maintenance.waiting import wait_until
 from tests.row_level_security.roles import run_sql
 from tests.worker_processes.processes import database_of_this_run
 
-pytestmark = [pytest.mark.slow, pytest.mark.extended]
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("options", [{}, {"pool": True}], ids=["plain", "pool"])

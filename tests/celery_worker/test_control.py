@@ -27,7 +27,6 @@ def count_messages_ever():
 
 
 @pytest.mark.oldest
-@pytest.mark.extended(except_ids=["prefork"])
 @pytest.mark.parametrize("pool", ["prefork", "gevent", "polling"])
 def test_control_commands(app, site, settings, pool):
     settings.PGBROKER = {"LISTEN": pool != "polling"}
@@ -59,14 +58,12 @@ def test_control_commands(app, site, settings, pool):
     assert (final_state(running), inspect.ping()) == (JobState.COMPLETED, None)
 
 
-@pytest.mark.extended
 def test_a_task_that_is_defined_while_the_worker_runs(app, site):
     site.start("-P threads -c 1")
     app.control.broadcast("define_task")
     assert site.call("late_task", 1, 2) == 3
 
 
-@pytest.mark.extended
 def test_a_killed_worker_does_not_reply(app, site):
     worker = site.start()
     os.killpg(worker.pid, signal.SIGKILL)

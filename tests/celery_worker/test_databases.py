@@ -14,7 +14,7 @@ from tests.worker_processes.processes import database_of_this_run
 
 __all__ = ["jobs_database_name", "primaries"]
 
-pytestmark = [pytest.mark.slow, pytest.mark.extended]
+pytestmark = pytest.mark.slow
 
 
 def completed(alias):

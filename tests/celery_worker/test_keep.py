@@ -18,7 +18,6 @@ __all__ = ["gate", "run_until_empty", "start"]
 
 
 @pytest.mark.slow
-@pytest.mark.extended(except_ids=["celery"])
 @pytest.mark.expects_errors("job.dead")
 @pytest.mark.parametrize("worker", ["celery", "pgbroker_worker"])
 def test_only_failures_leave_rows_and_results_still_arrive(app, site, worker):

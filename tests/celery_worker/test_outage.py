@@ -9,7 +9,7 @@ from tests.celery_worker.workers import WAIT, final_state, processes_of
 from tests.maintenance.waiting import wait_until
 from tests.worker_processes.processes import SHORT_LEASE
 
-pytestmark = [pytest.mark.slow, pytest.mark.extended]
+pytestmark = pytest.mark.slow
 
 
 def test_a_worker_outlasts_an_outage_that_is_longer_than_the_lease(app, server, site):

@@ -15,7 +15,7 @@ from tests.worker.handlers import declare
 
 __all__ = ["declare", "rows"]
 
-pytestmark = [pytest.mark.slow, pytest.mark.extended]
+pytestmark = pytest.mark.slow
 
 
 def test_a_queues_concurrency_limit_holds_across_workers(site):

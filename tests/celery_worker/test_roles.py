@@ -14,7 +14,7 @@ from tests.row_level_security.roles import applied_roles, roles, run_sql
 
 __all__ = ["applied_roles", "roles"]
 
-pytestmark = [pytest.mark.slow, pytest.mark.extended]
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.expects_errors(*KILLED_CHILD_ERRORS)

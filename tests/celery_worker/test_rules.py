@@ -19,7 +19,7 @@ from tests.fixtures.worker_logs import KILLED_CHILD_ERRORS
 from tests.maintenance.waiting import wait_until
 from tests.worker_processes.processes import SHORT_LEASE
 
-pytestmark = [pytest.mark.slow, pytest.mark.extended]
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.oldest

@@ -20,7 +20,6 @@ from tests.worker_processes.processes import SHORT_LEASE
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.extended(except_ids=["prefork"])
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
 def test_a_warm_shutdown_waits_for_running_tasks(site, pool):
     worker = site.start(f"-c 2 -P {pool}", DRAIN_SECONDS=0)
@@ -41,7 +40,6 @@ def test_a_warm_shutdown_waits_for_running_tasks(site, pool):
     assert worker.has_closed_output
 
 
-@pytest.mark.extended(except_ids=["worker"])
 @pytest.mark.parametrize("victim", ["worker", "sidecar", "all", "cold"])
 @pytest.mark.expects_errors("job.dead", "celery.sidecar_exited")
 @pytest.mark.expects_errors(*(("WorkerTerminate", "WorkerLostError", "exited with") if celery.VERSION < (5, 5) else ()))
@@ -64,7 +62,6 @@ def test_only_a_task_with_acks_late_runs_again(site, victim):
     assert (final_state(early), site.records.count("early"), site.records.count("late")) == (JobState.DEAD, 1, 2)
 
 
-@pytest.mark.extended
 def test_tasks_that_were_offered_behind_a_slow_one_return_to_their_queue(site):
     with transaction.atomic():
         for number in range(400):
@@ -81,7 +78,6 @@ def test_tasks_that_were_offered_behind_a_slow_one_return_to_their_queue(site):
     assert sorted(int(each[4:]) for each in site.records if each.startswith("end ")) == list(range(400))
 
 
-@pytest.mark.extended
 def test_a_warm_shutdown_among_short_tasks_repeats_and_keeps_none(site):
     with transaction.atomic():
         for number in range(1500):
@@ -96,7 +92,6 @@ def test_a_warm_shutdown_among_short_tasks_repeats_and_keeps_none(site):
     assert ArchivedJob.objects.filter(state=JobState.COMPLETED).count() == 1500
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("job.dead")
 def test_a_crash_leaves_at_most_one_task_per_slot_in_doubt(site):
     tasks, kills, slots = 3000, 3, 4
@@ -117,7 +112,6 @@ def test_a_crash_leaves_at_most_one_task_per_slot_in_doubt(site):
     assert tasks - len(runs) <= dead <= kills * slots
 
 
-@pytest.mark.extended
 def test_a_task_is_terminated_when_its_lease_is_lost(site):
     site.start()
     result = site.begin("lost", "wait_late")

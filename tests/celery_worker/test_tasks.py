@@ -26,7 +26,6 @@ def attempts_of(result):
 
 
 @pytest.mark.oldest
-@pytest.mark.extended(except_ids=["prefork"])
 @pytest.mark.parametrize("pool", ["prefork", "threads", "solo", "gevent"])
 def test_each_outcome_reaches_the_job(app, site, pool):
     worker = site.start(f"-P {pool} -c 2")
@@ -90,7 +89,6 @@ def test_the_worker_is_celerys_own(site):
 
 
 @pytest.mark.oldest
-@pytest.mark.extended
 @pytest.mark.expects_errors(*KILLED_CHILD_ERRORS, *TIME_LIMIT_ERRORS, "SoftTimeLimitExceeded")
 def test_lost_children_and_time_limits(site):
     site.start("-c 3 --max-tasks-per-child 2", QUARANTINE_TYPE_AFTER_DEATHS=2)
@@ -122,7 +120,6 @@ def test_lost_children_and_time_limits(site):
     assert {"soft on_timeout soft=True 0.5", "soft on_failure SoftTimeLimitExceeded"} <= set(site.records)
 
 
-@pytest.mark.extended
 def test_celery_waits_for_no_delay_or_limit_a_second_time(site):
     site.start()
     delayed = site.send("describe", countdown=3600)
@@ -135,7 +132,6 @@ def test_celery_waits_for_no_delay_or_limit_a_second_time(site):
     assert not job_of(waiting).status().is_finished
 
 
-@pytest.mark.extended
 def test_a_retry_in_another_queue_is_a_new_job(site):
     site.start("-c 1 -Q celery,other")
     result = site.send("retry", [], "other")
@@ -143,7 +139,6 @@ def test_a_retry_in_another_queue_is_a_new_job(site):
     wait_until(lambda: [each.status() for each in jobs_for(f"celery:{result.id}")] == [JobState.COMPLETED] * 2, "both")
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("ContentDisallowed")
 def test_a_message_that_celery_refuses_is_a_dead_letter(app, site):
     site.start()
@@ -154,7 +149,6 @@ def test_a_message_that_celery_refuses_is_a_dead_letter(app, site):
     assert site.call("add", 1, 1) == 2
 
 
-@pytest.mark.extended
 def test_a_revoked_later_step_never_runs_on_a_new_worker(app, site):
     steps = app.signature("add", (1, 1)) | app.signature("note")
     result = steps.delay()
@@ -166,7 +160,6 @@ def test_a_revoked_later_step_never_runs_on_a_new_worker(app, site):
         result.get(**WAIT)
 
 
-@pytest.mark.extended
 def test_a_task_acts_for_its_tenant(site, settings):
     settings.PGBROKER = {"TENANCY": True}
     site.start("-P threads -c 1", TENANCY=True)
@@ -178,7 +171,6 @@ def test_a_task_acts_for_its_tenant(site, settings):
     assert site.call("describe")["tenant"] == "default"
 
 
-@pytest.mark.extended
 def test_embedded_beat_and_autoscale(site):
     schedule = {"tick": {"task": "note", "schedule": 0.2, "args": ["tick"]}}
     worker = site.start(f"--autoscale 4,1 -B -s {site.folder}/schedule", CELERY_BEAT_SCHEDULE=schedule)
@@ -191,7 +183,6 @@ def test_embedded_beat_and_autoscale(site):
     assert (worker.wait(), worker.has_closed_output) == (0, True)
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("job.dead")
 def test_both_kinds_of_worker_serve_one_queue(site):
     first = site.start()
@@ -213,7 +204,6 @@ def test_both_kinds_of_worker_serve_one_queue(site):
     assert first.is_alive
 
 
-@pytest.mark.extended
 @pytest.mark.filterwarnings("ignore:This process.*is multi-threaded")
 def test_start_worker_in_a_test(app, echo, monkeypatch):
     # Celery would set the root logger's level to ERROR, and hide warnings from all later tests in this process.

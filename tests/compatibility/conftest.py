@@ -12,7 +12,7 @@ import psycopg
 import pytest
 from psycopg import sql
 
-from tests.compatibility.release import RELEASES, Shop, extract_release
+from tests.compatibility.release import RELEASES, Shop, find_release
 from tests.fault_injection.harness import DrillHarness
 from tests.migrations.conftest import newest_params
 from tests.outbox.endpoint import serve
@@ -65,9 +65,9 @@ def second_crew(newest_params):
 
 
 @pytest.fixture(scope="session")
-def releases(tmp_path_factory):
+def releases():
     """For each released version, a folder with its package and docs."""
-    return {name: extract_release(commit, tmp_path_factory.mktemp("release")) for name, commit in RELEASES.items()}
+    return {name: find_release(commit) for name, commit in RELEASES.items()}
 
 
 @pytest.fixture(params=RELEASES)

@@ -9,7 +9,9 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from io import BytesIO
 from pathlib import Path
-from tempfile import NamedTemporaryFile
+from tempfile import NamedTemporaryFile, TemporaryDirectory
+
+import pytest
 
 from tests.fixtures.worker_logs import starts_worker, watch
 
@@ -25,6 +27,12 @@ RELEASES = {
 }
 
 
+def releases_since(first: str) -> list:
+    """Return the cases for features of ``first``. CI runs that release and the newest, and those between are drills."""
+    names = list(RELEASES)[list(RELEASES).index(first) :]
+    return [pytest.param(name, marks=pytest.mark.drill if name in names[1:-1] else ()) for name in names]
+
+
 def extract_release(commit: str, folder: Path, paths=("django_pgbroker", "docs", "pyproject.toml")) -> Path:
     command = ["git", "archive", commit, *paths]
     git = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
@@ -35,6 +43,20 @@ def extract_release(commit: str, folder: Path, paths=("django_pgbroker", "docs",
         )
     with tarfile.open(fileobj=BytesIO(git.stdout)) as archive:
         archive.extractall(folder, filter="data")
+    return folder
+
+
+def find_release(commit: str) -> Path:
+    """Return a release's folder. All test processes share it, so that its modules are compiled only once."""
+    folder = ROOT / ".tools/releases" / commit
+    if not folder.exists():
+        folder.parent.mkdir(parents=True, exist_ok=True)
+        with TemporaryDirectory(dir=folder.parent) as scratch:
+            try:
+                extract_release(commit, Path(scratch, commit)).rename(folder)
+            except OSError:
+                if not folder.exists():  # Otherwise another process was first.
+                    raise
     return folder
 
 

@@ -6,7 +6,7 @@ import re
 import pytest
 
 from django_pgbroker import JobState
-from tests.compatibility.release import ROOT
+from tests.compatibility.release import ROOT, releases_since
 from tests.compatibility.stored_rows import assert_rows_kept, read_tables
 from tests.maintenance.waiting import wait_until
 
@@ -23,6 +23,11 @@ LIVE_COMPLETED = """
 select coalesce(array_agg(id order by id), '{}') from pgbroker.archived_job
 where result::text = '"live"' and attempt = 1
 """
+
+
+@pytest.fixture(params=releases_since("0.1.0"))
+def release(request, releases):
+    return releases[request.param]
 
 
 def assert_finished(harness):
@@ -49,7 +54,6 @@ def wait_for_new_jobs(harness, *processes):
     wait_until(have_completed, "new jobs complete")
 
 
-@pytest.mark.extended(except_ids=["0.1.0"])
 def test_an_upgrade_under_load_keeps_all_data_and_the_new_code_finishes_it(shop, release, owner_crew, tmp_path):
     old, new = shop(release), shop(ROOT)
     old.run("shop migrate populate crash")
@@ -75,7 +79,6 @@ def test_an_upgrade_under_load_keeps_all_data_and_the_new_code_finishes_it(shop,
     assert_finished(owner_crew)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("producer", ["old", "new"])
 def test_the_old_code_finishes_jobs_created_on_the_new_schema(shop, release, owner_crew, producer):
     old, new = shop(release), shop(ROOT)
@@ -89,7 +92,6 @@ def test_the_old_code_finishes_jobs_created_on_the_new_schema(shop, release, own
     assert_finished(owner_crew)
 
 
-@pytest.mark.extended(except_ids=["0.4.0"])
 def test_new_code_can_check_stored_jobs_before_migrating(shop, release, owner_crew):
     shop(release).run("shop migrate populate")
 
@@ -101,7 +103,6 @@ def test_new_code_can_check_stored_jobs_before_migrating(shop, release, owner_cr
     assert report["problems"] == []
 
 
-@pytest.mark.extended
 def test_tags_survive_a_release_without_tags(shop, releases, owner_crew):
     old, new = shop(releases["0.1.0"]), shop(ROOT)
     new.run("shop migrate enqueue_tagged")

@@ -6,7 +6,7 @@ import pytest
 
 from tests.compatibility.release import ROOT
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 
 LATER = """
 from django.db import migrations

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from django_pgbroker import JobState, __version__
-from tests.compatibility.release import ROOT
+from tests.compatibility.release import ROOT, releases_since
 from tests.compatibility.stored_rows import assert_rows_kept, read_tables
 from tests.maintenance.waiting import wait_until
 
@@ -30,7 +30,7 @@ where job_type.name = 'billing.export' and job.state = %s
 REPORTED_VERSIONS = {"0.2.0": "0.1.0", "0.3.0": "0.3.0.dev0", "0.4.0": "0.4.0.dev0", "0.5.0": "0.5.0.dev0"}
 
 
-@pytest.fixture(params=REPORTED_VERSIONS)
+@pytest.fixture(params=releases_since("0.2.0"))
 def version(request, tmp_path):
     (tmp_path / f"runs-{request.param}").touch()
     return request.param
@@ -66,7 +66,6 @@ def assert_delivered(webhook, batches):
     assert sorted(webhook.payloads, key=lambda each: each[0]) == [[n, m] for n in range(batches) for m in range(3)]
 
 
-@pytest.mark.extended(except_ids=["0.4.0-upgrade"])
 @pytest.mark.parametrize("direction", ["upgrade", "rollback"])
 @pytest.mark.expects_errors("job.dead")
 def test_the_other_version_finishes_the_stored_jobs(old, new, owner_crew, second_crew, webhook, direction):  # noqa: PLR0917
@@ -100,7 +99,6 @@ def test_the_other_version_finishes_the_stored_jobs(old, new, owner_crew, second
     assert [harness.one("select count(*) from pgbroker.job") for harness in (owner_crew, second_crew)] == [0, 0]
 
 
-@pytest.mark.extended
 def test_workers_of_both_versions_share_jobs_limits_and_keys(old, new, version, owner_crew, webhook, tmp_path):  # noqa: PLR0917
     """Each worker has one slot. While a job holds it, the other version has to run everything else."""
     old.run("shop billing.migrate")

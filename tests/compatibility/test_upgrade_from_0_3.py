@@ -5,19 +5,19 @@ import re
 import pytest
 
 from django_pgbroker import JobState
-from tests.compatibility.release import ROOT
+from tests.compatibility.release import ROOT, releases_since
 from tests.compatibility.stored_rows import assert_rows_kept, read_tables
 from tests.compatibility.test_upgrade_from_0_2 import stop
 from tests.maintenance.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.extended]
+pytestmark = pytest.mark.slow
 
 NEW_TABLES = ("job_log", "alert", "alert_channel", "revocation", "enqueue_quota")
 
 UNFINISHED = "select count(*) from pgbroker.job"
 
 
-@pytest.fixture(params=["0.3.0", "0.4.0", "0.5.0"])
+@pytest.fixture(params=releases_since("0.3.0"))
 def release(request, releases):
     """The releases with these features."""
     return releases[request.param]

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from tests.celery_broker.test_brokers import redis
-from tests.compatibility.release import ROOT
+from tests.compatibility.release import ROOT, releases_since
 from tests.compatibility.stored_rows import assert_rows_kept, read_tables
 from tests.compatibility.test_upgrade_from_0_2 import stop
 from tests.compatibility.test_upgrade_from_0_3 import UNFINISHED, read_finished
@@ -20,7 +20,7 @@ HAS_TYPE_INDEX = "select indisvalid from pg_index where indexrelid = 'pgbroker.a
 CELERY_VERSIONS = "select count(distinct version) from pgbroker.worker where is_celery"
 
 
-@pytest.fixture(params=["0.4.0", "0.5.0"])
+@pytest.fixture(params=releases_since("0.4.0"))
 def versions(request, shop, releases, redis):
     """The project in ``depot/`` on a release with these features, and on the working tree."""
     environment = shop.keywords["environment"] | {"DJANGO_SETTINGS_MODULE": "depot.settings", "DEPOT_REDIS": redis.url}
@@ -49,7 +49,7 @@ def wait_until_ready(*workers):
     return workers
 
 
-@pytest.mark.parametrize("direction", ["upgrade", pytest.param("rollback", marks=pytest.mark.extended)])
+@pytest.mark.parametrize("direction", ["upgrade", "rollback"])
 @pytest.mark.expects_errors("job.dead")
 def test_the_other_version_finishes_the_work_of_crashed_workers(versions, owner_crew, tmp_path, direction):
     old, new = versions
@@ -83,7 +83,6 @@ def test_the_other_version_finishes_the_work_of_crashed_workers(versions, owner_
     ]  # fmt: skip
 
 
-@pytest.mark.extended
 def test_celery_workers_of_both_versions_share_tasks_and_control_commands(versions, owner_crew, tmp_path):
     old, new = versions
     old.run("shop mailroom.migrate")

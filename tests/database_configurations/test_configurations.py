@@ -72,8 +72,7 @@ def run_project(postgres_server, tmp_path):
 @pytest.mark.parametrize(
     "names",
     [
-        *(pytest.param(each, marks=pytest.mark.slow) for each in COMBINATIONS[:2]),
-        *(pytest.param(each, marks=pytest.mark.extended) for each in COMBINATIONS[2:]),
+        *(pytest.param(each, marks=pytest.mark.slow) for each in COMBINATIONS),
         *(pytest.param(each, marks=pytest.mark.drill) for each in CONFIGURATIONS),
     ],
 )

@@ -11,7 +11,6 @@ from example_project.documents.models import Batch, Document
 from example_project.documents.summary import open_folders
 
 
-@pytest.mark.extended(except_ids=["document"])
 @pytest.mark.parametrize("model", ["batch", "document", "catalogueentry"])
 def test_admin_pages_are_read_only_and_escaped(admin_client: Client, model: str) -> None:
     batch, paths = Batch.objects.create(folder="/somewhere"), (Path("/somewhere/<b>one</b>.py"),)

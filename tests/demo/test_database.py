@@ -12,7 +12,7 @@ from tests.messages import Mentions
 
 from .demo_process import Demo
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 
 RUNS_ON = "Ctrl-C"
 

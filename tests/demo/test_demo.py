@@ -36,7 +36,6 @@ def live_jobs_of_the_batch() -> bool:
     return Job.objects.exclude(job_type__name__in=BY_SCHEDULE).exists()
 
 
-@pytest.mark.extended
 def test_once_succeeds_and_prints_a_summary_on_repeated_runs(demo: StartDemo, folder: Path) -> None:
     done = demo("--once", str(folder))
     assert done.process.wait(120) == 0, done.lines()
@@ -91,7 +90,6 @@ def check_comparison_finds_every_falsified_row(folder: Path) -> None:
     assert compare(batch, paths) == whole
 
 
-@pytest.mark.extended
 def test_admin_accepts_the_printed_password_and_ctrl_c_stops_everything(demo: StartDemo, folder: Path) -> None:
     running = demo(str(folder))
     running.wait_for(RUNS_ON)
@@ -120,7 +118,6 @@ def check_schedules_run() -> None:
     assert completed.get().result == {"unchanged": 10, "changed": 0, "gone": 0}
 
 
-@pytest.mark.extended
 def test_a_killed_demo_leaves_no_process(demo: StartDemo, folder: Path) -> None:
     running = demo(str(folder))
     running.wait_for(RUNS_ON)
@@ -132,7 +129,6 @@ def test_a_killed_demo_leaves_no_process(demo: StartDemo, folder: Path) -> None:
     all_gone(process_tree)
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors(*SOURCE_ERRORS)
 def test_the_demo_ends_when_its_worker_does_and_shows_why(demo: StartDemo, folder: Path) -> None:
     running = demo(str(folder))

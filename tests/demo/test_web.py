@@ -11,7 +11,7 @@ from example_project.documents.children import Children
 from example_project.documents.web import ANY, HOST, PortTaken, choose_port, is_free, responds, start_web_server
 from tests.ports import reserved_port
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture

@@ -38,13 +38,6 @@ def manage(project):
     (project.folder / "manage.py").write_text(MANAGE)
 
 
-def cases(*commands):
-    """The Kubernetes files use all four commands. The other platforms' variants are extended tests."""
-    return [
-        pytest.param(name, marks=() if "kubernetes" in name else pytest.mark.extended) for name in running(*commands)
-    ]
-
-
 def request(port, path):
     with closing(HTTPConnection("127.0.0.1", port, timeout=30)) as connection:
         try:
@@ -80,14 +73,13 @@ def test_every_command_is_covered():
     assert running("migrate", "pgbroker_worker", "pgbroker_scheduler", "pgbroker_reaper") == list(SERVICES)
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("name", cases("migrate"))
+@pytest.mark.parametrize("name", running("migrate"))
 def test_migrate_creates_the_tables(project, name):
     project.run(*SERVICES[name].command[1:])
     assert "job" in project.database.tables()
 
 
-@pytest.mark.parametrize("name", cases("pgbroker_worker"))
+@pytest.mark.parametrize("name", running("pgbroker_worker"))
 def test_a_worker_finishes_its_job_after_sigterm(project, name):
     with serving(project, name) as (process, get):
         project.database.query(ENQUEUE)
@@ -99,8 +91,7 @@ def test_a_worker_finishes_its_job_after_sigterm(project, name):
     assert project.database.query("select outcome from pgbroker.execution") == [(1,)]
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("name", cases("pgbroker_scheduler", "pgbroker_reaper"))
+@pytest.mark.parametrize("name", running("pgbroker_scheduler", "pgbroker_reaper"))
 def test_maintenance_serves_the_value_for_keda_and_exits_on_sigterm(project, name):
     trigger = SCALER["triggers"][0]["metadata"]
     url = urlsplit(trigger["url"])

@@ -87,7 +87,6 @@ def test_environment_works_and_a_second_run_does_nothing(clone: Path, uv: str) -
     assert (clone / ".venv/bootstrap.json").stat().st_mtime_ns == built
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("change", ["the requirements change", "the clone moves", "the interpreter is gone"])
 def test_environment_is_rebuilt_after_a_change(change: str, clone: Path, uv: str) -> None:
     assert call(clone, uv).returncode == 0

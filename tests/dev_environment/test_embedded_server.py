@@ -24,7 +24,6 @@ pytestmark = pytest.mark.slow
 on_linux = pytest.mark.skipif(not Path("/proc/self/cmdline").exists(), reason="looks for processes in /proc")
 
 
-@pytest.mark.extended
 @on_linux
 def test_concurrent_clients_share_one_server_and_leave_no_processes(clone: Clone) -> None:
     starters = [clone.start_to_attach() for _ in range(4)]
@@ -51,7 +50,6 @@ def test_server_stops_only_when_its_last_client_is_killed(clone: Clone) -> None:
     wait_until(lambda: clone.server is None)
 
 
-@pytest.mark.extended
 @on_linux
 def test_next_client_replaces_a_killed_keeper(clone: Clone) -> None:
     first = clone.attach()
@@ -66,7 +64,6 @@ def test_next_client_replaces_a_killed_keeper(clone: Clone) -> None:
     wait_until(lambda: clone.server is None)
 
 
-@pytest.mark.extended
 def test_killed_server_restarts_despite_leftover_backends_and_pid_file(clone: Clone) -> None:
     user = clone.attach()
     assert user.ask("select count(*) from (select pg_switch_wal()) as some_work") == "1"
@@ -78,7 +75,6 @@ def test_killed_server_restarts_despite_leftover_backends_and_pid_file(clone: Cl
     assert clone.server not in (None, killed)
 
 
-@pytest.mark.extended
 def test_stale_pid_file_neither_blocks_startup_nor_kills_another_process(clone: Clone) -> None:
     clone.attach().leave()
     wait_until(lambda: clone.server is None)
@@ -99,7 +95,6 @@ def test_stale_pid_file_neither_blocks_startup_nor_kills_another_process(clone: 
         unrelated.wait()
 
 
-@pytest.mark.extended
 def test_interrupted_initdb_does_not_break_the_next_start(new_clone: Clone) -> None:
     unlucky = new_clone.start_to_attach()
     wait_until(lambda: list(new_clone.place.home.glob("unfinished-*/PG_VERSION")))
@@ -109,7 +104,6 @@ def test_interrupted_initdb_does_not_break_the_next_start(new_clone: Clone) -> N
     assert new_clone.attach().ask("select 1") == "1"
 
 
-@pytest.mark.extended
 def test_stop_works_with_a_connected_client_and_keeps_the_data(clone: Clone) -> None:
     assert clone.attach().ask("create table kept as select 7 as number; select 1") == "1"
 
@@ -133,7 +127,6 @@ def test_server_is_private_and_keeps_default_durability(clone: Clone) -> None:
     )
 
 
-@pytest.mark.extended
 @pytest.mark.skipif(not as_root(), reason="only root's servers live outside their clones")
 def test_as_root_the_server_is_unprivileged_and_orphaned_data_is_deleted(new_clone: Clone, clone: Clone) -> None:
     user = new_clone.attach()
@@ -158,7 +151,6 @@ def test_long_socket_path_is_replaced_by_a_short_one() -> None:
     assert far.sockets != ServerDirectory(Path("/srv") / ("longer" * 25)).sockets
 
 
-@pytest.mark.extended
 def test_symlinked_socket_directory_is_rejected(tmp_path: Path) -> None:
     trap = tmp_path / "trap"
     trap.symlink_to(tmp_path)
@@ -167,7 +159,6 @@ def test_symlinked_socket_directory_is_rejected(tmp_path: Path) -> None:
         make_private_folder(trap)
 
 
-@pytest.mark.extended
 def test_stop_and_remove_print_their_result(new_clone: Clone, capfd: pytest.CaptureFixture[str]) -> None:
     new_clone.command("stop")
     user = new_clone.attach()

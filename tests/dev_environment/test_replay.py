@@ -21,7 +21,6 @@ def test_runs_first():
 """
 
 
-@pytest.mark.extended
 def test_replay_runs_the_same_files_in_the_same_order(tmp_path, pytestconfig):
     (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers = drill")
     for number in range(12):

@@ -49,7 +49,6 @@ def test_database_url_selects_another_server() -> None:
     assert shown == "['django.db.backends.postgresql', 'db.example.org', 6543, 'someone']"
 
 
-@pytest.mark.extended
 def test_without_debug_a_secret_key_must_be_given() -> None:
     refused = run_python("-c", "import example_project.settings", DEBUG="False")
 
@@ -67,7 +66,6 @@ def test_secret_files_override_environment_variables(tmp_path: Path) -> None:
     assert show(f"[{shown}]", DEBUG="False", SECRET_KEY="other", **files) == "['s/ecret', 'shop', 'from a file']"
 
 
-@pytest.mark.extended
 def test_missing_secret_file_stops_startup() -> None:
     refused = run_python("-c", "import example_project.settings", DATABASE_URL_FILE="/nowhere/url")
 
@@ -75,7 +73,6 @@ def test_missing_secret_file_stops_startup() -> None:
     assert "/nowhere/url" in refused.stderr
 
 
-@pytest.mark.extended
 def test_manage_py_ignores_the_working_directory_and_libpq_variables(
     tmp_path: Path,
 ) -> None:

@@ -107,7 +107,6 @@ def test_a_cycle_is_reported_as_a_cycle():
     assert (raised.value.code, raised.value.path) == ("invalid_payload", "result.lines[0].order")
 
 
-@pytest.mark.extended(except_ids=["doubled"])
 @pytest.mark.usefixtures("_few_parts")
 @pytest.mark.parametrize(
     "make",

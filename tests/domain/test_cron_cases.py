@@ -184,7 +184,7 @@ def test_changed_time_zone_does_not_trigger_past_occurrences():
     assert moved.next_after(at("2016-05-17T14:00Z")) == at("2016-06-01T03:00Z")
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_process_time_zone_has_no_effect():
     program = (
         "from datetime import datetime\n"

@@ -53,7 +53,6 @@ def test_next_previous_and_between_match_reference_implementation(expression, pl
     assert recurrence.matches(instant) is (instant in found)
 
 
-@pytest.mark.extended
 @BOUNDED
 @given(expression=expressions_of_few_times, place=zones_and_instants(), policies=policies)
 def test_a_year_of_occurrences_matches_reference_in_both_directions(expression, place, policies):

@@ -39,7 +39,6 @@ def reference_occurrences(reference: ReferenceCron, year: int) -> list[datetime]
     return reference.between(datetime(year, 1, 1, tzinfo=UTC), datetime(year + 1, 1, 1, tzinfo=UTC))
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("zone", YEARS)
 def test_an_hourly_schedule_runs_every_hour_of_real_time(zone):
     year = YEARS[zone]
@@ -51,7 +50,6 @@ def test_an_hourly_schedule_runs_every_hour_of_real_time(zone):
     assert len(runs) == (8759 if zone == "Australia/Lord_Howe" else 8760)
 
 
-@pytest.mark.extended(except_ids=["skip-first-America/Santiago", "skip-first-Pacific/Apia"])
 @pytest.mark.parametrize("zone", YEARS)
 @pytest.mark.parametrize(("missing", "repeated"), POLICIES)
 def test_nightly_schedule_matches_reference_under_each_policy(zone, missing, repeated):

@@ -245,7 +245,7 @@ def test_a_unique_job_can_enqueue_its_own_next_run(declare, clock, options):
         clock.advance(1)
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize("atomic", [False, True])
 def test_a_worker_runs_each_next_run_of_a_unique_job(declare, broker_database, start, atomic):
     runs = []

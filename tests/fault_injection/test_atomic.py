@@ -45,7 +45,6 @@ def check_each_once(harness, handles):
         assert connection.execute(completed, [ids]).fetchone()[0] == len(ids)
 
 
-@pytest.mark.extended(except_ids=["closing"])
 @pytest.mark.parametrize("point", crash_points.ATOMIC_POINTS)
 def test_a_worker_killed_at_any_step_pays_exactly_once(harness, point):
     victim = harness.start_worker("--concurrency", "2", "--no-maintenance", crash=f"{point}:3")
@@ -85,7 +84,6 @@ def proxy(harness):
     made.close()
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors(*CONNECTION_ERRORS)
 def test_connection_cut_during_commit_pays_exactly_once(harness, proxy):
     """The server still commits. The worker gets no response and reports a failure, which the fencing token rejects."""

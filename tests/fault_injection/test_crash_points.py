@@ -71,7 +71,6 @@ def test_workers_killed_at_each_step_lose_nothing_and_complete_nothing_twice(har
     assert done in lost_claims(harness, victim[crash_points.ACKNOWLEDGING].pid)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     ("shortcut", "job", "count"),
     [(Shortcut.ONLY_JOB, jobs.work, 1), (Shortcut.SUCCESSORS, jobs.work_in_order, 20)],
@@ -88,7 +87,6 @@ def test_worker_killed_after_a_shortcut_claim_loses_nothing(harness, shortcut, j
     assert lost_claims(harness, victim.pid) == {(False, False)}
 
 
-@pytest.mark.extended
 def test_reaper_killed_before_its_commit_reclaims_nothing(harness):
     victim = harness.start_worker("--concurrency", "4", "--no-maintenance", crash=f"{crash_points.HANDLER}:1")
     wait_until(lambda: victim.has_logged("worker.started"), "it is ready", 30)
@@ -106,7 +104,6 @@ def test_reaper_killed_before_its_commit_reclaims_nothing(harness):
     assert harness.one("select count(*) from pgbroker.execution where outcome = 6") == running
 
 
-@pytest.mark.extended
 def test_killed_child_fails_its_job_and_an_orphaned_child_blocks_nothing(harness):
     handles = [job.enqueue() for job in (jobs.lose_a_child, jobs.leave_a_child)]
     harness.job_ids += [handle.id for handle in handles]

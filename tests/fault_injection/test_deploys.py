@@ -33,9 +33,7 @@ def restart(harness: DrillHarness, old: ManageProcess, lengths: "cycle[int]") ->
     return new
 
 
-@pytest.mark.parametrize(
-    "restarts", [pytest.param(2, marks=pytest.mark.extended), pytest.param(20, marks=pytest.mark.drill)]
-)
+@pytest.mark.parametrize("restarts", [2, pytest.param(20, marks=pytest.mark.drill)])
 def test_rolling_restarts_under_load_cost_no_attempt_and_lose_nothing(harness, restarts):
     lengths = cycle([LONG_MILLISECONDS] + [5] * 14)
     harness.job_ids += [jobs.work.enqueue(milliseconds=next(lengths)).id for _ in range(120)]

@@ -129,7 +129,6 @@ def restart_if_exited(harness: DrillHarness, proxy: Proxy, partitioned: ManagePr
     return start_behind_proxy(harness, proxy)
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors(*CONNECTION_ERRORS, *LEASE_ERRORS)
 def test_partitioned_worker_loses_its_jobs_and_then_exits_or_continues(harness, proxy):
     partitioned = start_behind_proxy(harness, proxy)

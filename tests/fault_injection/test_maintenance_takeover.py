@@ -12,7 +12,7 @@ import pytest
 from django_pgbroker import JobState
 from django_pgbroker.models import Execution, ScheduleRun, Worker
 from django_pgbroker.models.clock import Clock
-from tests.compatibility.release import RELEASES, ROOT, Shop, extract_release
+from tests.compatibility.release import RELEASES, ROOT, Shop, find_release
 from tests.fixtures.schedules import Schedules
 from tests.maintenance.connections import rows
 from tests.maintenance.waiting import wait_until
@@ -72,7 +72,7 @@ def test_jobs_return_and_no_scheduled_run_is_lost(rows, start_bouncer, tmp_path,
         victims.append(start("--queues long", extra=extra))
         standby = start(extra=extra)
         if setup == "0.4.0":
-            released = extract_release(RELEASES[setup], tmp_path / "released")
+            released = find_release(RELEASES[setup])
             victims.append(start(package=released))
             start("--no-maintenance", released)
         else:

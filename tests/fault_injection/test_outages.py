@@ -57,7 +57,6 @@ def finish(harness: DrillHarness, producers: list, seconds: float = 60) -> None:
     harness.check()
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors(*CONNECTION_ERRORS)
 def test_fast_and_immediate_shutdowns_lose_no_confirmed_job(server_harness, server):
     server_harness.settings = LONG_LEASE  # A worker exits if an outage outlasts its leases.

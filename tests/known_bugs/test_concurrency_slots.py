@@ -12,7 +12,7 @@ from tests.worker_processes.processes import SHORT_LEASE
 
 __all__ = ["limited", "start_limited"]
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 
 
 def are_completed(handles):

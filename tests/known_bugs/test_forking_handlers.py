@@ -11,7 +11,6 @@ pytestmark = pytest.mark.slow
 QUEUES = {"threads": {"executor": "thread"}, "children": {"executor": "process"}}
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("queue", list(QUEUES))
 def test_jobs_that_fork_and_query_the_database_complete(  # noqa: PLR0917
     start_process, tracker, rows, settings, queue, executor_jobs

@@ -17,7 +17,6 @@ from tests.worker_processes import jobs
 pytestmark = [pytest.mark.slow, pytest.mark.oldest]
 
 
-@pytest.mark.extended
 def test_listener_detects_a_half_open_connection_and_reconnects(proxy, proxied_alias, rows, monkeypatch):
     monkeypatch.setattr(listener, "_PROBE_SECONDS", 0.2)
     notifications = SimpleQueue()

@@ -13,7 +13,6 @@ from tests.worker_processes.processes import SHORT_LEASE
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.extended
 def test_job_is_reclaimed_although_its_dead_worker_appears_alive(start_process, tracker, rows):
     """The dead worker's row even has a fresh heartbeat, but recovery depends only on the job's lease."""
     first = start_process("--concurrency", "1", "--no-maintenance", settings=SHORT_LEASE)

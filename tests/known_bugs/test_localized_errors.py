@@ -146,7 +146,6 @@ def decisions_on_texts(source: str) -> Iterator[str]:
         yield from (ast.unparse(node) for part in parts if _is_message(part, errors))
 
 
-@pytest.mark.extended
 def test_no_code_branches_on_the_text_of_an_error():
     # These brokers don't translate their errors, and only the text shows that a message is too large.
     senders = {PACKAGE / "outbox" / "senders" / f"{name}.py" for name in ("rabbitmq", "redis", "sqs")}

@@ -34,7 +34,6 @@ def fail_all(declare, start, retry, error):
     return begun_at, ended_at, list(waits)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     ("retry", "error", "min_delay", "max_delay"),
     [

@@ -31,7 +31,6 @@ def at(text):
     return datetime.fromisoformat(text)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     ("expression", "zone", "options", "start", "expected"),
     [pytest.param(*case[1:], id=f"{case[0]}-{number}") for number, case in enumerate(CASES)],
@@ -139,7 +138,6 @@ def test_two_ticks_at_the_same_time_create_one_job_a_week(schedules):
     assert schedules.state(schedule, "next_run_at") == due + 8 * WEEK
 
 
-@pytest.mark.extended
 def test_restarting_schedulers_on_one_host_create_one_job_a_minute(schedules):
     begin = datetime(2026, 3, 2, 9, tzinfo=UTC)
     schedules.set_clock(begin - MINUTE)
@@ -166,7 +164,6 @@ def test_restarting_schedulers_on_one_host_create_one_job_a_minute(schedules):
     assert schedules.rows.one("select count(*) from pgbroker.job") == 10
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("drift", [-30, 30])
 def test_process_clock_drift_has_no_effect(schedules, drift):
     """Shifting the database clock is equivalent to shifting the process clock. Only the database clock counts."""

@@ -54,7 +54,6 @@ def test_committed_claim_is_run_or_released_and_the_worker_exits_cleanly(tracker
         assert tracker.count("done") == Execution.objects.count()
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors(*LEASE_ERRORS)
 def test_job_is_reclaimed_if_the_worker_exits_while_the_database_is_unreachable(tracker, proxy, start_process):
     """The worker can't reconnect to find out what was committed, so another worker runs the job."""

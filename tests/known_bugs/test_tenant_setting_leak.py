@@ -44,7 +44,6 @@ def connect_as_worker(request, roles, settings, start_bouncer):
     run_sql("drop table invoice")
 
 
-@pytest.mark.extended(except_ids=["pgbouncer"])
 def test_no_tenant_survives_its_job(connect_as_worker, declare, run_until_empty):
     seen = []
 

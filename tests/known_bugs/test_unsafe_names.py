@@ -57,7 +57,6 @@ def test_unsafe_tenant_name_reaches_only_its_own_handler(declare, run_until_empt
     assert ArchivedJob.objects.get(pk=hostile.id).created_by == name
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("name", HOSTILE)
 def test_manually_inserted_queue_with_an_unsafe_name_works(declare, rows, operator, unchanged_tables, name):
     """Names are never interpolated into SQL, even if they bypass validation."""

@@ -25,7 +25,6 @@ def wide(rows):
     rows.run("select setval('pgbroker.lease_token_seq', %s)", token)
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("job.dead", "ValueError")
 def test_workers_and_admin_pages_handle_64_bit_ids(wide, start_process, tracker, rows, operator):
     workers = [start_process("--concurrency", "1", settings=SHORT_LEASE, wait=False) for _ in range(3)]

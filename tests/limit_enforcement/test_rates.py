@@ -40,7 +40,6 @@ def test_jobs_wait_for_their_token_without_using_an_attempt(declare, connect, at
     assert third.status() is JobState.PARKED
 
 
-@pytest.mark.extended(except_ids=["10-4-0.11"])
 @pytest.mark.parametrize(("limit", "burst", "step"), [(5, 1, 0.013), (100, 1, 0.017), (10, 4, 0.11)])
 def test_rate_is_never_exceeded_and_late_polls_lose_little_throughput(declare, connect, at, *, limit, burst, step):
     job = declare(rate_limit=RateLimit(limit, per=1, burst=burst))(call)

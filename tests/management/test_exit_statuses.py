@@ -34,7 +34,6 @@ def manage(*arguments: str, **options: object) -> subprocess.CompletedProcess[st
     )
 
 
-@pytest.mark.extended
 def test_exit_statuses_match_the_help():
     job, other = factories.JobFactory(), factories.JobFactory()
     make_user("ada")
@@ -63,7 +62,6 @@ def test_exit_statuses_match_the_help():
     assert AuditEntry.objects.count() == 2
 
 
-@pytest.mark.extended
 def test_missing_subcommand_prints_the_usage():
     ran = manage("pgbroker_jobs")
 
@@ -71,7 +69,6 @@ def test_missing_subcommand_prints_the_usage():
     assert "SUBCOMMAND" in ran.stderr
 
 
-@pytest.mark.extended
 def test_unreachable_database_is_an_error_without_a_traceback():
     for command in (["pgbroker_jobs", "list"], ["pgbroker_audit"], ["pgbroker_redrive", "7"]):
         with socket.socket() as reserved:
@@ -82,7 +79,6 @@ def test_unreachable_database_is_an_error_without_a_traceback():
         assert "127.0.0.1" in ran.stderr
 
 
-@pytest.mark.extended
 def test_broken_pipe_exits_quietly():
     """The listing is longer than the buffer of a pipe."""
     for _ in range(60):

@@ -34,7 +34,6 @@ def test_arguments_and_other_options_are_read_as_utf8(declare, monkeypatch, argu
 
 
 @pytest.mark.slow
-@pytest.mark.extended
 def test_a_process_with_an_ascii_locale_reads_and_prints_text_and_paths(tmp_path):
     def manage(*arguments):
         locale = {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}

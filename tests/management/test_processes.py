@@ -55,7 +55,6 @@ def test_process_that_cannot_start_is_restarted_with_backoff(start):
     assert not supervisor.has_logged("worker.started")
 
 
-@pytest.mark.extended
 def test_banner_describes_the_processes(start):
     supervisor = start("--processes", "2", "--concurrency", "3", "--queues", "a,b", "--strict", "--until-empty")
     assert supervisor.wait(60) == 0
@@ -65,7 +64,6 @@ def test_banner_describes_the_processes(start):
     assert sum(mentions(line, 3, "a", "b", "connections") for line in supervisor.lines) == 1
 
 
-@pytest.mark.extended
 def test_process_titles_are_set_if_setproctitle_is_installed(start, tmp_path):
     """A stub that prints the title stands in for the package."""
     (tmp_path / "setproctitle.py").write_text("def setproctitle(title):\n    print('TITLE', title, flush=True)\n")

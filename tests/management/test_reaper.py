@@ -60,7 +60,6 @@ def test_commands_reject_a_non_postgresql_database(command, sqlite_alias):
         call_command(command, "--database", sqlite_alias)
 
 
-@pytest.mark.extended(except_ids=["15"])
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 @pytest.mark.expects_errors("job.dead")
 def test_runs_until_a_signal_and_exits_with_status_zero(rows, number):
@@ -74,7 +73,6 @@ def test_runs_until_a_signal_and_exits_with_status_zero(rows, number):
     assert mentions(output.splitlines()[-1].lower(), "reaper", "stopped")
 
 
-@pytest.mark.extended
 def test_next_reaper_takes_over_from_a_killed_one(rows):
     with manage("pgbroker_reaper") as process:
         connected = (

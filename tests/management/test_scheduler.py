@@ -23,7 +23,6 @@ def test_once_promotes_due_jobs_resumes_queues_and_prints_counts(rows, capsys):
     assert rows.one("select paused_at from pgbroker.queue") is None
 
 
-@pytest.mark.extended
 def test_runs_until_sigterm_and_exits_with_status_zero(rows):
     job = rows.job(rows.queue(), JobState.SCHEDULED, due_in=-1)
     with manage("pgbroker_scheduler") as process:

@@ -110,7 +110,6 @@ def broker(broker_database: None) -> None:
     factories.QueueFactory(name="mail", sampled_at=timezone.now(), pending_count=1234)
 
 
-@pytest.mark.extended
 def test_board_refreshes_and_ctrl_c_restores_the_terminal(broker):
     factories.ArchivedJobFactory(dead=True)
     with watching() as screen:
@@ -130,7 +129,6 @@ def test_board_refreshes_and_ctrl_c_restores_the_terminal(broker):
     assert max(map(len, lines)) <= 80
 
 
-@pytest.mark.extended
 def test_sigterm_restores_the_terminal(broker):
     with watching() as screen:
         screen.wait_for("1,234")
@@ -173,7 +171,6 @@ def test_database_outage_is_shown_and_the_board_recovers(broker):
         assert screen.end() == 0
 
 
-@pytest.mark.extended
 def test_unreachable_database_at_startup_is_a_command_error(broker):
     with connections_rejected(), watching() as screen:
         screen.wait_for("CommandError")
@@ -296,7 +293,6 @@ def test_invalid_interval_is_rejected(seconds):
         call_command("pgbroker_status", f"--watch={seconds}", stdout=FakeTerminal())
 
 
-@pytest.mark.extended
 def test_only_watch_requires_rich_and_suggests_installing_it(broker_database):
     program = (
         "import sys; sys.modules['rich'] = None; sys.stdout.isatty = lambda: True;"

@@ -106,7 +106,6 @@ def narrow_role(rows):
     rows.run(f"drop role {name}")
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("processes", [(), ("--processes", "2")])
 def test_exceeding_the_roles_connection_limit_is_rejected_before_startup(rows, narrow_role, processes):
     database = {**database_of_this_run(), "USER": narrow_role}
@@ -128,7 +127,6 @@ def test_too_few_free_connections_is_a_warning(rows, narrow_role):
     assert any(mentions(line, 4) for line in banner_and_warning)
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("job.dead")
 def test_worker_runs_maintenance_unless_disabled(rows):
     expired = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=3, max_attempts=3)

@@ -100,7 +100,7 @@ def as_promtool_test(alert, firing, *series):
     return {"name": " ".join(series), "interval": "1m", "input_series": inputs, "promql_expr_test": [check]}
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_each_alert_fires_at_its_thresholds(tmp_path):
     fired = {(f"Pgbroker{alert}", severity) for alert, firing, *_ in CASES for severity in firing}
     assert fired == {(rule["alert"], rule["labels"]["severity"]) for rule in ALERTS}

@@ -139,7 +139,6 @@ def test_a_single_run_has_no_health_port():
         call_command("pgbroker_reaper", "--once", "--health-port", "0")
 
 
-@pytest.mark.extended
 @pytest.mark.slow
 def test_the_sum_over_all_ports_is_right_before_and_after_the_workers_are_killed(start, tracker, manage, rows):
     for _ in range(40):

@@ -125,7 +125,6 @@ def test_a_restore_keeps_the_keys_of_stored_jobs_and_repeats_no_key_or_token(mak
     assert shop.one(recipe("SELECT setval")) > before + 1_000_000 * 2**20
 
 
-@pytest.mark.extended
 def test_plain_and_parallel_restores_work_in_an_empty_and_an_existing_database(make_shop):
     shop = make_shop()
     job_id = shop.enqueue()
@@ -166,7 +165,6 @@ def test_dbrestore_works_after_partitions_were_added_and_dropped(make_shop, bina
 
 
 @pytest.mark.oldest
-@pytest.mark.extended
 def test_a_dump_with_primary_keys_is_restored_before_and_after_the_upgrade(make_shop):
     shop = make_shop(migrate=False)
     shop.database.migrate(WITH_PRIMARY_KEYS)
@@ -183,7 +181,6 @@ def test_a_dump_with_primary_keys_is_restored_before_and_after_the_upgrade(make_
         assert shop.database.query(WITHOUT_IDENTITY) == []
 
 
-@pytest.mark.extended
 def test_installations_differ_in_the_key_of_jobs_with_the_same_id_and_time(make_shop):
     keys = set()
     for shop in (make_shop(), make_shop()):
@@ -221,7 +218,6 @@ def subscribe(make_shop):
         subscriber.run("drop subscription shop")
 
 
-@pytest.mark.extended
 def test_the_remedy_for_a_stopped_subscriber_survives_new_partitions(make_shop, subscribe):
     shop = make_shop()
     shop.run("create publication shop for all tables")
@@ -260,7 +256,6 @@ def test_the_remedy_for_a_stopped_subscriber_survives_new_partitions(make_shop, 
 
 
 @pytest.mark.oldest
-@pytest.mark.extended
 @pytest.mark.parametrize("schema", [[WITH_PRIMARY_KEYS], []], ids=["subscribed before the upgrade", "after it"])
 @pytest.mark.parametrize("via_root", [True, False])
 def test_updates_and_deletes_of_history_are_replicated(make_shop, subscribe, schema, via_root):

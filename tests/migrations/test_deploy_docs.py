@@ -11,7 +11,7 @@ from psycopg import sql
 
 from tests.migrations.conftest import Database, Project, finish
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 
 #: What release 0.1.0 documented.
 GRANTS = """

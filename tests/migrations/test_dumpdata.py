@@ -119,7 +119,6 @@ def test_every_kind_of_dump_loads_and_leaves_the_jobs_alone(shop):
     assert (shop.folder / "own_command_ran").exists()
 
 
-@pytest.mark.extended
 def test_serialized_rollback_works_in_cloned_test_databases(shop):
     (migrations := shop.folder / "shop/migrations").mkdir()
     (migrations / "__init__.py").touch()

@@ -87,7 +87,6 @@ def test_the_migration_starts_while_a_worker_creates_a_partition(database):
     assert database.query(WITHOUT_IDENTITY) == []
 
 
-@pytest.mark.extended
 def test_two_migrates_at_once_build_one_index(history, project):
     with history.connect(autocommit=False) as writer:
         writer.execute(INSERT.format(0, 0))
@@ -99,7 +98,6 @@ def test_two_migrates_at_once_build_one_index(history, project):
     assert history.query(WITHOUT_IDENTITY) == []
 
 
-@pytest.mark.extended
 def test_the_build_returns_its_connection_to_djangos_pool_without_a_warning(history, project):
     project.configure(default=history.settings(OPTIONS={"pool": True}))
 
@@ -107,7 +105,6 @@ def test_the_build_returns_its_connection_to_djangos_pool_without_a_warning(hist
     assert history.query(WITHOUT_IDENTITY) == []
 
 
-@pytest.mark.extended
 def test_the_owners_own_changes_are_kept(history):
     with history.connect() as connection:
         connection.execute("alter table pgbroker.execution_default replica identity full")

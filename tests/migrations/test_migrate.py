@@ -40,7 +40,6 @@ def test_migrate_goes_forwards_backwards_and_forwards_again(database: Database) 
     assert database.tables() == TABLES
 
 
-@pytest.mark.extended
 def test_three_concurrent_migrates_succeed(project: Project) -> None:
     project.apps = ["django.contrib.contenttypes", "django.contrib.auth", "django_pgbroker"]
     project.configure()
@@ -88,7 +87,6 @@ def wait_until_waiting(database: Database, processes: int) -> None:
     pytest.fail(f"{waiting} of {processes} processes wait for the lock")
 
 
-@pytest.mark.extended
 def test_migrate_times_out_instead_of_blocking_workers(database: Database) -> None:
     database.migrate()
 

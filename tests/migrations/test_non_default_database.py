@@ -99,7 +99,6 @@ def build(project: Project, default: dict[str, object], folder: Path) -> None:
     (folder / "shop" / "jobs.py").write_text(JOBS)
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("job.dead", "ValueError")
 def test_everything_works_when_default_database_is_sqlite(project: Project, tmp_path: Path) -> None:
     build(project, {**SQLITE, "NAME": str(tmp_path / "default.sqlite3")}, tmp_path)
@@ -116,7 +115,6 @@ def second(newest_params: dict[str, object]):
         yield made
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("job.dead", "ValueError")
 def test_pgbroker_tables_in_default_database_stay_unused(project: Project, second: Database, tmp_path: Path) -> None:
     build(project, second.settings(), tmp_path)

@@ -52,7 +52,6 @@ def test_postgresql_and_sqlite_test_databases_are_created(project: Project) -> N
     assert "in sqlite: ['django_content_type', 'django_migrations']" in shown
 
 
-@pytest.mark.extended
 def test_postgresql_and_sqlite_test_databases_are_created_without_migrations(project: Project) -> None:
     project.apps = ["django.contrib.contenttypes", "django_pgbroker"]
     project.configure(

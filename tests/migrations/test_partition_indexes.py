@@ -59,7 +59,6 @@ def test_writes_continue_during_the_build_and_an_interrupted_build_is_repeated(h
     assert history.query(INDEXES) == []
 
 
-@pytest.mark.extended
 def test_two_migrates_at_once_build_one_index(history, project):
     with history.connect(autocommit=False) as writer:
         writer.execute(INSERT.format(0, 0))
@@ -71,7 +70,6 @@ def test_two_migrates_at_once_build_one_index(history, project):
     assert history.query(INDEXES) == ADOPTED
 
 
-@pytest.mark.extended
 def test_jobs_are_archived_while_the_type_index_is_built(database):
     archive = """
     insert into pgbroker.archived_job (

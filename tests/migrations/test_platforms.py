@@ -136,7 +136,6 @@ def create_shop(project, more_settings=""):
         (project.folder / f"shop/{name}.py").write_text(text)
 
 
-@pytest.mark.extended
 def test_on_windows_everything_works_except_worker_which_raises(project):
     create_shop(project)
 
@@ -146,7 +145,6 @@ def test_on_windows_everything_works_except_worker_which_raises(project):
     assert "Traceback" not in shown
 
 
-@pytest.mark.extended
 def test_on_macos_a_refused_memory_limit_is_a_warning(project):
     create_shop(project, MACOS)
 

@@ -63,7 +63,6 @@ def limited_role(database: Database) -> Iterator[str]:
         connection.execute(sql.SQL("drop role {}").format(role))
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     "schema",
     ["create schema pgbroker authorization {}", "create schema pgbroker; grant usage, create on schema pgbroker to {}"],

@@ -114,7 +114,6 @@ def test_an_existing_login_is_not_turned_into_a_role(site):
         site.apply()
 
 
-@pytest.mark.extended
 def test_the_former_owner_keeps_its_access_if_a_superuser_applies(site):
     with as_alias(site.database.settings()) as alias:
         call_command("pgbroker_dbroles", "apply", "--prefix", site.name, "--database", alias)
@@ -122,7 +121,6 @@ def test_the_former_owner_keeps_its_access_if_a_superuser_applies(site):
     site.check()
 
 
-@pytest.mark.extended(except_ids=["True"])
 @pytest.mark.parametrize("tenancy", [True, False])
 def test_a_later_migration_sees_all_rows_and_protects_its_table(site, settings, monkeypatch, tenancy):
     site.apply()
@@ -139,7 +137,6 @@ def test_a_later_migration_sees_all_rows_and_protects_its_table(site, settings, 
     assert site.run("table pgbroker.later") == 0
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("has_roles", [True, False])
 def test_dump_and_restore(site, has_roles):
     site.apply()
@@ -157,7 +154,6 @@ def test_dump_and_restore(site, has_roles):
     assert site.run("table pgbroker.job") == 0
 
 
-@pytest.mark.extended
 def test_restore_over_the_same_database(site):
     site.apply()
     site.shell(DUMP)

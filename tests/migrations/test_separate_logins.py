@@ -66,7 +66,6 @@ def test_grant_all_is_reported_on_the_first_day_with_a_remedy_that_works(databas
     assert database.query(OWNERS) == [(owner.info.user,)]
 
 
-@pytest.mark.extended
 def test_partitions_that_a_member_of_the_owner_creates_belong_to_the_owner(database, logins):
     admin, owner, worker = logins
     admin.execute(f"grant {owner.info.user} to {worker.info.user}")

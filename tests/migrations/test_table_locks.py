@@ -51,7 +51,6 @@ def test_a_migration_that_locks_several_tables_declares_them(database):
         assert set(change.locks) == (locked if len(locked) > 1 else set()), change.migration
 
 
-@pytest.mark.extended(except_ids=["0013_limits-job", "0013_limits-queue"])
 @pytest.mark.parametrize(
     ("change", "first"),
     [pytest.param(each, table, id=f"{each.migration}-{table}") for each in read_changes() for table in each.locks],

@@ -103,7 +103,6 @@ def shop(project):
     return project
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("option", ["--parallel=2", "--parallel=1"])
 def test_the_examples_pass_with_djangos_runner_and_flush_cleans_up(shop, option):
     (shop.folder / "test_flushed.py").write_text(FLUSHED)
@@ -117,7 +116,6 @@ def test_the_examples_pass_with_pytest_and_the_plugin_cleans_up(shop):
     assert f"{PAGE.count('def test_') + 6} passed" in shop.run(*PYTEST_DJANGO)
 
 
-@pytest.mark.extended
 def test_helpers_work_when_jobs_and_data_are_in_different_databases(project):
     project.apps += ["django.contrib.contenttypes", "django.contrib.auth"]
     project.configure(default=SQLITE, jobs=project.database.settings())
@@ -128,7 +126,6 @@ def test_helpers_work_when_jobs_and_data_are_in_different_databases(project):
     assert "Ran 2 tests" in project.run("-m", "django", "test", "--noinput")
 
 
-@pytest.mark.extended
 def test_the_plugin_ignores_a_project_that_is_tested_on_sqlite(project):
     project.configure(default=SQLITE)
     (project.folder / "test_other.py").write_text("def test_other(transactional_db): pass")

@@ -41,7 +41,6 @@ def completed(alias):
     return ArchivedJob.objects.using(alias).filter(job_type__name="primaries.bounce", state=JobState.COMPLETED)
 
 
-@pytest.mark.extended
 def test_one_command_empties_all_databases(bounce, worker):
     bounce.enqueue(["default", "reports"])
     process = worker("--until-empty")
@@ -49,7 +48,6 @@ def test_one_command_empties_all_databases(bounce, worker):
     assert (completed("default").count(), completed("jobs").count()) == (1, 2)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("arguments", [(), ("--reload",)], ids=["plain", "reload"])
 def test_until_empty_runs_a_job_that_is_forwarded_after_its_worker_has_exited(declare, worker, arguments):
     declare("primaries.outlast")(lambda: None).enqueue()
@@ -58,7 +56,6 @@ def test_until_empty_runs_a_job_that_is_forwarded_after_its_worker_has_exited(de
     assert (completed("default").count(), completed("jobs").count()) == (1, 1)
 
 
-@pytest.mark.extended
 def test_worker_uses_its_queues_database_and_warns_without_forwarder(worker):
     process = worker("--queues", "reports").wait_until_ready()
     assert (Worker.objects.using("default").count(), Worker.objects.using("jobs").count()) == (0, 1)
@@ -77,7 +74,6 @@ def test_a_worker_killed_between_the_two_commits_creates_no_duplicates(bounce, w
     assert sorted(job.arguments["number"] for job in completed("jobs")) == list(range(50))
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors(*CONNECTION_ERRORS)
 def test_jobs_wait_out_an_outage_of_their_database(bounce, worker, jobs_database_name):
     connections["jobs"].close()

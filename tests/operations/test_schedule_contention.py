@@ -185,7 +185,6 @@ def test_tick_uses_long_lock_timeout_only_once(schedules, other_gateway):
     assert max(limits[1:]) * 10 < LOCK_TIMEOUT_MILLISECONDS
 
 
-@pytest.mark.extended
 def test_healthy_schedules_eventually_run_despite_many_held_keys(schedules, other_gateway, monkeypatch):
     """The fake clock uses up a tick's time budget after twenty transactions."""
     clock = itertools.count(step=scheduler.BATCHES_SECONDS / 20)

@@ -5,10 +5,7 @@ import pytest
 
 from tests.compatibility.conftest import release, releases  # noqa: F401
 from tests.fixtures.server import embedded_binaries
-
-pytest.register_assert_rewrite("tests.operations_guides.deployment")
-
-from tests.operations_guides.deployment import Deployment  # noqa: E402
+from tests.operations_guides.deployment import Deployment
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from tests.maintenance.waiting import wait_until
 from tests.metrics.scraping import Scrape
 from tests.operations_guides.deployment import read_block
 
-pytestmark = [pytest.mark.extended, pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 SETTINGS = """
 DATABASES["replica"] = {{**DATABASES["default"], "HOST": {host!r}}}

@@ -26,7 +26,6 @@ def run_all(project, *, may_crash=()):
     return results
 
 
-@pytest.mark.extended(except_ids=["bare"])
 @pytest.mark.parametrize("apps", [[], ["django.contrib.contenttypes"]], ids=["bare", "contenttypes"])
 def test_without_auth(billing, apps):
     billing.install(*apps, settings=MAIL)
@@ -39,7 +38,6 @@ def test_without_auth(billing, apps):
         assert (results[line][0], "django.contrib.auth" in results[line][1]) == (1, True)
 
 
-@pytest.mark.extended
 def test_with_an_admin_that_is_not_served(billing):
     billing.write("urls.py", "urlpatterns = []")
     billing.install(*ADMIN, settings=f"{ADMIN_SETTINGS}ROOT_URLCONF = 'urls'")
@@ -49,7 +47,6 @@ def test_with_an_admin_that_is_not_served(billing):
     assert results["pgbroker_roles"][0] == results["pgbroker_worker --until-empty"][0] == 0
 
 
-@pytest.mark.extended
 def test_on_sqlite(billing):
     billing.install(settings="CELERY_TASK_ALWAYS_EAGER = True", default=SQLITE)
 
@@ -58,7 +55,6 @@ def test_on_sqlite(billing):
     assert (status, "PostgreSQL" in text) == (1, True)
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("ModuleNotFoundError")
 def test_with_a_task_module_that_cannot_be_imported(billing):
     billing.write("billing/tasks.py", "import only_on_workers")
@@ -73,7 +69,6 @@ def test_with_a_task_module_that_cannot_be_imported(billing):
     assert "billing.tasks" in results["pgbroker_types list"][1]
 
 
-@pytest.mark.extended(except_ids=["celery"])
 @pytest.mark.parametrize("has_django_task", [False, True], ids=["celery", "django"])
 def test_retry_advice_is_only_for_tasks_that_use_our_retries(billing, has_django_task):
     if has_django_task:

@@ -37,7 +37,6 @@ def write_migration(project, code, dependencies="", run_before=""):
     )
 
 
-@pytest.mark.extended(except_ids=["none"])
 @pytest.mark.parametrize("dependency", ["", "('django_pgbroker', '0001_initial')"], ids=["none", "old"])
 def test_a_task_is_queued_in_a_new_database(billing, dependency):
     write_migration(billing, DELAY, dependency)
@@ -47,7 +46,6 @@ def test_a_task_is_queued_in_a_new_database(billing, dependency):
     assert billing.database.query("select count(*) from pgbroker.job") == [(1,)]
 
 
-@pytest.mark.extended
 def test_a_migration_can_still_run_before_the_schema_exists(billing):
     write_migration(
         billing, "schema_editor.execute('create schema pgbroker')", run_before="('django_pgbroker', '0001_initial')"
@@ -55,7 +53,6 @@ def test_a_migration_can_still_run_before_the_schema_exists(billing):
     billing.manage("migrate")
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("BrokerDatabaseError", "ProgrammingError", "Undefined", "InvalidSchemaName")
 @pytest.mark.parametrize("version", ["zero", "0008"])
 def test_the_dependency_in_the_error_works(billing, version):
@@ -70,7 +67,6 @@ def test_the_dependency_in_the_error_works(billing, version):
     assert billing.database.query("select state from pgbroker.archived_job") == [(JobState.COMPLETED,)]
 
 
-@pytest.mark.extended
 def test_every_older_schema_takes_the_job_or_names_the_dependency(database):
     names = sorted(name for app, name in MigrationLoader(None).disk_migrations if app == "django_pgbroker")
     job_type, errors = JobType("billing.noop", lambda: None), []
@@ -88,7 +84,6 @@ def test_every_older_schema_takes_the_job_or_names_the_dependency(database):
     assert [each for each in errors if names[-1] not in each] == []
 
 
-@pytest.mark.extended(except_ids=["at once"])
 @pytest.mark.parametrize("first", [None, "billing"], ids=["at once", "in steps"])
 def test_earlier_apps_get_the_first_ids(billing, first):
     billing.install(*AUTH, "django.contrib.sessions")
@@ -103,7 +98,6 @@ def test_earlier_apps_get_the_first_ids(billing, first):
         assert (is_ours, is_ours[-1]) == (sorted(is_ours), (True,))
 
 
-@pytest.mark.extended
 def test_a_data_migration_finds_our_permissions_in_an_existing_database(billing):
     billing.install(*AUTH)
     billing.manage("migrate", "auth")
@@ -112,7 +106,6 @@ def test_a_data_migration_finds_our_permissions_in_an_existing_database(billing)
     billing.manage("migrate")
 
 
-@pytest.mark.extended
 def test_concurrent_migrates_create_the_schema_early_once(billing):
     billing.install(*AUTH)
     billing.manage("migrate", "auth")

@@ -41,7 +41,7 @@ class Browser:
             return self.open("/admin/login/")
 
 
-@pytest.fixture(params=[[], pytest.param(AUTH, marks=pytest.mark.extended)], ids=["without auth", "with auth"])
+@pytest.fixture(params=[[], AUTH], ids=["without auth", "with auth"])
 def browser(request, billing, monkeypatch):
     billing.install(*request.param, settings=PRODUCTION)
     billing.database.migrate()

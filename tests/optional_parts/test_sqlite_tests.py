@@ -60,7 +60,6 @@ class Committing(Cases, TransactionTestCase):
 """
 
 
-@pytest.mark.extended(except_ids=["django"])
 @pytest.mark.parametrize("runner", ["django test", "pytest"], ids=["django", "pytest"])
 def test_the_suite_runs(billing, runner):
     billing.write("urls.py", URLS)
@@ -71,7 +70,6 @@ def test_the_suite_runs(billing, runner):
     billing.run("-m", *runner.split(), "billing")
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("CommandError", "ConfigurationError")
 def test_commands_need_eager_tasks_and_no_worker_starts(billing):
     def fail(*arguments):

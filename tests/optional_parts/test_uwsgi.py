@@ -10,7 +10,6 @@ from tests.migrations.conftest import SECONDS
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.extended,
     pytest.mark.skipif(not shutil.which("uwsgi"), reason="uWSGI is not installed"),
 ]
 

@@ -172,7 +172,6 @@ def test_a_full_queue_fails_only_the_rejected_messages(rabbitmq, channel, config
     assert sorted(waiting + [each.payload for each in rabbitmq.take(queue)]) == [1, 2, 3, 4]
 
 
-@pytest.mark.extended
 def test_a_memory_alarm_times_out(rabbitmq, configure, queue):
     configure(url=rabbitmq.url, queue=queue, timeout=1)
     rabbitmq.control("set_vm_memory_high_watermark", "0")
@@ -184,7 +183,6 @@ def test_a_memory_alarm_times_out(rabbitmq, configure, queue):
         rabbitmq.control("set_vm_memory_high_watermark", "0.4")
 
 
-@pytest.mark.extended(except_ids=["redis"])
 def test_a_celery_worker_runs_the_task(broker, configure, tmp_path):
     configure(url=broker.url, celery=True)
     result = tmp_path / publish({"task": "shop.record", "args": [1, "é"], "kwargs": {"to": None}})

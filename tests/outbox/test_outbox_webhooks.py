@@ -169,7 +169,7 @@ def test_informational_responses_are_skipped(endpoint):
     assert len(endpoint.clients) == 1
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_413_before_body_is_sent_discards_message(endpoint, settings, monkeypatch):
     def refuse(request):
         request.reply(413)

@@ -44,7 +44,6 @@ def test_a_slow_transaction_is_neither_skipped_nor_waited_for(harness, endpoint)
             assert endpoint.payloads == (["fast", "slow"] if commits else ["fast"])
 
 
-@pytest.mark.extended
 def test_two_workers_keep_each_key_in_order(harness, endpoint):
     for worker in [harness.start_worker(), harness.start_worker()]:
         worker.wait_until_ready()
@@ -74,7 +73,6 @@ def test_a_killed_workers_message_is_sent_again_before_the_next(harness, endpoin
     assert endpoint.ids[0] == endpoint.ids[1]
 
 
-@pytest.mark.extended
 def test_the_breaker_closes_although_the_oldest_message_keeps_failing(harness, endpoint):
     endpoint.respond = lambda request: request.reply(503)
     for number in range(10):
@@ -87,7 +85,6 @@ def test_the_breaker_closes_although_the_oldest_message_keeps_failing(harness, e
     wait_until(lambda: harness.one("select count(*) from pgbroker.job") == 1, "the other messages are delivered")
 
 
-@pytest.mark.extended
 def test_a_message_stays_in_the_queue_that_its_worker_polls(harness, endpoint):
     worker = harness.start_worker("--types", "pgbroker.outbox.orders").wait_until_ready()
     with transaction.atomic():
@@ -97,7 +94,6 @@ def test_a_message_stays_in_the_queue_that_its_worker_polls(harness, endpoint):
     assert (endpoint.payloads, worker.is_alive) == (["hello"], True)
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("job.dead")
 def test_rejected_messages_do_not_open_the_breaker(harness, endpoint):
     endpoint.respond = lambda request: request.reply(request.payload)

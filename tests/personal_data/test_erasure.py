@@ -46,7 +46,6 @@ def test_every_table_and_retained_text_column_is_declared(db):
     assert staying == {"audit_entry.source", "audit_entry.action", "error_group.error_class", *operators}
 
 
-@pytest.mark.extended(except_ids=["tenant"])
 @either_selector
 def test_no_marker_is_left_in_a_dump_or_a_file(shop, selector, monkeypatch):
     monkeypatch.setattr(stored, "WINDOW", 7)
@@ -94,7 +93,6 @@ def test_erasing_the_only_tenant_empties_the_tables(shop, settings, admin_client
         assert admin_client.get(f"/admin/django_pgbroker/{page}", follow=True).status_code == 200
 
 
-@pytest.mark.extended(except_ids=["match"])
 @either_selector
 def test_a_dry_run_counts_the_same_rows_and_changes_nothing(shop, selector):
     shop.plant("acme", ADA)
@@ -104,7 +102,6 @@ def test_a_dry_run_counts_the_same_rows_and_changes_nothing(shop, selector):
     assert planned.json == erase(*selector).json | {"is_dry_run": True}
 
 
-@pytest.mark.extended(except_ids=["tenant"])
 @either_selector
 def test_erase_completes_when_rerun_after_each_interruption(shop, selector, monkeypatch):
     commit = Erasure._commit

@@ -202,7 +202,6 @@ def test_concurrent_erasures_with_busy_worker_stay_consistent(shop, start, monke
     assert group.progress().is_finished
 
 
-@pytest.mark.extended
 def test_an_erasure_that_is_killed_inside_a_batch_can_be_repeated(shop, rows, other_gateway):
     broker.enqueue_many([shop.echo.using(tags=[ADA]).s(ADA)] * (2 * selection.BATCH))
     command = [sys.executable, "manage.py", "pgbroker_erase", *BY_MATCH, "--yes"]

@@ -11,7 +11,6 @@ __all__ = ["applied_roles", "roles"]
 pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
 
-@pytest.mark.extended(except_ids=["selector0"])
 @pytest.mark.parametrize("selector", [BY_TENANT, BY_MATCH])
 def test_an_operator_exports_and_the_owner_erases(roles, shop, selector, monkeypatch):
     shop.plant("acme", ADA)

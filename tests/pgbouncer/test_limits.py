@@ -10,7 +10,7 @@ from tests.worker_processes.limited.workload import ARGUMENTS, SETTINGS, Workloa
 
 __all__ = ["limited", "start_limited"]
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 
 
 def test_limits_hold_through_pgbouncer(bouncer, limited, start_limited, tracker, tmp_path):

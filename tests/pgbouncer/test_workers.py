@@ -51,7 +51,6 @@ def assert_not_logged(workers, *faults):
             assert not worker.has_logged(fault), worker.output
 
 
-@pytest.mark.extended
 def test_200_jobs_run_once_and_leave_no_session_state(bouncer, start, tracker, rows):
     workers = [start(bouncer, "--concurrency", "4", wait=False) for _ in range(4)]
     for worker in workers:
@@ -85,7 +84,6 @@ def test_direct_listener_wakes_worker_before_next_poll(bouncer, start, tracker, 
     assert_not_logged([worker], *FAULTS, "listener.none")
 
 
-@pytest.mark.extended(except_ids=["None"])
 @pytest.mark.parametrize("declared", [None, True])
 def test_worker_without_listener_logs_once_and_polls(bouncer, start, tracker, rows, declared):
     worker = start(bouncer, "--concurrency", "1", TRANSACTION_POOLER=declared)
@@ -99,7 +97,6 @@ def test_worker_without_listener_logs_once_and_polls(bouncer, start, tracker, ro
     assert_not_logged([worker], *FAULTS)
 
 
-@pytest.mark.extended
 def test_drain_finishes_running_job_and_leaves_others_pending(bouncer, start, tracker):
     worker = start(bouncer, "--concurrency", "1")
     first = tracker.enqueue(jobs.gated, gate="open")
@@ -113,7 +110,6 @@ def test_drain_finishes_running_job_and_leaves_others_pending(bouncer, start, tr
     assert {each.status() for each in others} == {JobState.PENDING}
 
 
-@pytest.mark.extended
 def test_second_signal_releases_running_job(bouncer, start, tracker):
     worker = start(bouncer, "--concurrency", "1")
     handle = tracker.enqueue(jobs.stubborn)
@@ -126,7 +122,6 @@ def test_second_signal_releases_running_job(bouncer, start, tracker):
     assert outcomes(handle) == [Outcome.INTERRUPTED]
 
 
-@pytest.mark.extended
 def test_the_job_of_a_killed_worker_completes_elsewhere(bouncer, start, tracker):
     for worker in [start(bouncer, "--concurrency", "1", wait=False, **SHORT_LEASE) for _ in range(2)]:
         worker.wait_until_ready()
@@ -135,7 +130,6 @@ def test_the_job_of_a_killed_worker_completes_elsewhere(bouncer, start, tracker)
     assert outcomes(handle) == [Outcome.LOST, Outcome.COMPLETED]
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors(*CONNECTION_ERRORS, "ProtocolViolation")
 def test_no_job_is_lost_when_pooler_restarts_under_load(bouncer, start, tracker):
     workers = [start(bouncer, "--concurrency", "4", wait=False) for _ in range(2)]
@@ -156,7 +150,6 @@ def test_no_job_is_lost_when_pooler_restarts_under_load(bouncer, start, tracker)
     assert all(worker.is_alive for worker in workers)
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors(*CONNECTION_ERRORS, "ProtocolViolation")
 def test_no_job_is_lost_when_server_connections_are_killed(bouncer, start, tracker, rows):
     worker = start(bouncer, "--concurrency", "4")
@@ -172,7 +165,6 @@ def test_no_job_is_lost_when_server_connections_are_killed(bouncer, start, track
     assert worker.is_alive
 
 
-@pytest.mark.extended
 def test_three_workers_can_share_one_server_connection(start_bouncer, start, tracker):
     bouncer = start_bouncer(1)
     workers = [start(bouncer, "--concurrency", "4", wait=False) for _ in range(3)]
@@ -185,7 +177,6 @@ def test_three_workers_can_share_one_server_connection(start_bouncer, start, tra
     assert_not_logged(workers, *FAULTS)
 
 
-@pytest.mark.extended
 def test_other_clients_session_settings_do_not_affect_worker(start_bouncer, start, tracker):
     bouncer = start_bouncer(1)
     worker = start(bouncer, "--concurrency", "2")
@@ -198,7 +189,6 @@ def test_other_clients_session_settings_do_not_affect_worker(start_bouncer, star
     assert_not_logged([worker], *FAULTS)
 
 
-@pytest.mark.extended
 def test_migrate_worker_and_doctor_run_through_pooler_on_new_database(bouncer, rows):
     rows.run("drop database if exists pgbroker_pooled")
     rows.run("create database pgbroker_pooled")

@@ -164,7 +164,6 @@ def test_a_worker_that_reads_from_another_broker_sends_its_events_there(app):
 
 
 @pytest.mark.slow
-@pytest.mark.extended
 def test_nothing_in_celery_or_kombu_is_replaced(broker_database, tmp_path):
     celery = {
         "CELERY_RESULT_BACKEND": "cache+memory://",

@@ -71,7 +71,6 @@ class Live(LiveServerTestCase):
 
 
 @pytest.mark.slow
-@pytest.mark.extended
 @pytest.mark.parametrize("method", ["fork", "spawn"])
 def test_tests_are_running_in_parallel_processes_and_live_servers(tmp_path, method):
     (tmp_path / "project.py").write_text(PROJECT_TESTS)

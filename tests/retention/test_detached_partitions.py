@@ -50,7 +50,6 @@ def test_commands_report_detached_tables_they_cannot_process(detach, shop, gatew
     assert check_retention(CheckContext("default", gateway)).figures["detached"] == tables
 
 
-@pytest.mark.extended
 def test_the_tables_survive_reversing_all_migrations(detach, rows):
     tables = detach()
     call_command("migrate", "django_pgbroker", "zero", verbosity=0)

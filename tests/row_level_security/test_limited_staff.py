@@ -106,7 +106,7 @@ def without_values(url):
     return url if "?q=" in url or url.endswith("/change/") else re.sub(r"\d+|=.*", "", url)
 
 
-@pytest.mark.parametrize("kind_of", [without_values, pytest.param(str, marks=pytest.mark.extended, id="every link")])
+@pytest.mark.parametrize("kind_of", [without_values, pytest.param(str, id="every link")])
 def test_no_page_shows_another_tenant(data, roles, kind_of):
     client = staff("acme")
     with roles.login("operator"):
@@ -210,7 +210,6 @@ def test_a_role_that_bypasses_row_security_serves_no_limited_staff(work, page):
         staff("acme").get(HOME + page)
 
 
-@pytest.mark.extended
 def test_any_tenant_name_selects_exactly_its_own_rows(work, roles):
     names = [*HOSTILE, "*", "NULL", "{a}", "a", "b", 'a","b']
     with roles.login("operator"):

@@ -86,7 +86,6 @@ def count_rows_read(client, page):
     return after - before
 
 
-@pytest.mark.extended(except_ids=["analysed"])
 @pytest.mark.parametrize("statistics", ["analysed", "never analysed"])
 def test_pages_read_few_rows_of_other_tenants(jobs, roles, statistics):
     STATISTICS[statistics]()
@@ -171,7 +170,6 @@ def follow_pages(client, page):
     return ids
 
 
-@pytest.mark.extended(except_ids=["one"])
 @pytest.mark.parametrize(
     ("names", "tenant_rows"),
     [

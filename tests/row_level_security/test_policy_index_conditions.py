@@ -35,7 +35,7 @@ def count_index_conditions(text, role):
     return counts
 
 
-@pytest.mark.parametrize("prefix", ["claim_", pytest.param("", marks=pytest.mark.extended)])
+@pytest.mark.parametrize("prefix", ["claim_", pytest.param("", marks=pytest.mark.slow)])
 def test_no_statement_loses_an_index_condition(roles, prefix):
     lost = {}
     for name in [name for name in statement_names() if name.startswith(prefix)]:

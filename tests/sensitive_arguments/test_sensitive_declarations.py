@@ -96,7 +96,6 @@ def test_credential_names(declare, configure):
         charge.enqueue(1, "x", reset_password=True, apiKey="x")
 
 
-@pytest.mark.extended
 @pytest.mark.slow
 def test_starts_without_cryptography():
     code = (

@@ -6,10 +6,6 @@ import pytest
 
 from tests.stateful.database import HistoryDatabase
 
-pytest.register_assert_rewrite(
-    "tests.stateful.machine", "tests.stateful.limit_machine", "tests.stateful.feature_machine"
-)
-
 
 @pytest.fixture
 def broker(broker_database: None) -> Iterator[HistoryDatabase]:

@@ -17,7 +17,7 @@ from tests.worker.handlers import declare
 
 __all__ = ["declare"]
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:A duplicate of a unique:RuntimeWarning")]
 
 
 @pytest.fixture
@@ -35,7 +35,6 @@ def run(broker, declare):
     return run
 
 
-@pytest.mark.extended
 def test_limits_sequences_and_unique_keys_hold_in_random_histories(run):
     run(with_seed=0, max_examples=8, stateful_step_count=60, phases=[Phase.generate])
 

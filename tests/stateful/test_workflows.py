@@ -264,7 +264,6 @@ def broker(broker_database):
             cursor.execute("reset synchronous_commit")
 
 
-@pytest.mark.extended(except_ids=["0", "1", "2", "3"])
 @pytest.mark.parametrize("seed", range(12))
 def test_random_workflows_match_model(broker, seed):
     gateway, declared = broker

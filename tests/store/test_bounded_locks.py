@@ -45,7 +45,7 @@ def in_another_transaction(operation):
         return pool.submit(run).result(timeout=60)
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_15_000_jobs_in_one_transaction_can_each_wait_for_their_own_signal():
     with transaction.atomic():
         use_up_locks(15_000)

@@ -8,7 +8,7 @@ from django.db import connection
 
 from tests.worker_processes.processes import ManageProcess, database_of_this_run
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 pytest.importorskip("django_tenants")
 
 KINDS = ["thread", "atomic", "process", "async"]

@@ -11,7 +11,7 @@ from tests.migrations.conftest import ROOT, SECONDS
 from tests.ports import reserved_port
 
 otlp = pytest.importorskip("opentelemetry.proto.collector.trace.v1.trace_service_pb2")
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 
 SECTION = (ROOT / "docs/run/metrics.md").read_text().partition("## Tracing")[2]
 SETTINGS, APPS = re.findall(r"```python\n(.*?)```", SECTION, re.DOTALL)

@@ -110,7 +110,6 @@ def test_child_processes_report_each_failure_once_in_the_trace_of_the_request(pr
     assert attempts == [("shop.charge", request.trace_id, True)] * 2
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("job.dead", "ConnectionError")
 def test_muted_errors_of_child_processes_are_neither_reported_nor_logged_as_errors(project, sentry):
     project.run("-c", REQUEST)
@@ -125,7 +124,6 @@ def test_muted_errors_of_child_processes_are_neither_reported_nor_logged_as_erro
     assert len(sentry.spans("queue.process")) == 2
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("job.dead", "handler.abandoned")
 def test_a_killed_child_process_is_reported_once(project, sentry):
     project.run("-c", "import django; django.setup(); from shop.jobs import stuck; stuck.enqueue()")
@@ -147,7 +145,6 @@ with (getattr(sentry_sdk, "start_transaction", None) or sentry_sdk.start_span)(n
 """
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("has_integration", [True, False])
 @pytest.mark.expects_errors("job.dead")
 def test_the_url_of_a_webhook_is_never_sent(project, sentry, has_integration):
@@ -180,7 +177,6 @@ def test_the_url_of_a_webhook_is_never_sent(project, sentry, has_integration):
     assert len(paths) == len(sentry.events) == 2
 
 
-@pytest.mark.extended
 def test_only_the_integration_needs_the_sdk(project):
     block = "import sys; sys.modules['sentry_sdk'] = None; "
     project.database.migrate()

@@ -12,7 +12,6 @@ pytestmark = pytest.mark.slow
 SAMPLE = Path(__file__).with_name("checked_jobs.py")
 
 
-@pytest.mark.extended(except_ids=["pyright"])
 @pytest.mark.parametrize(
     "command",
     [

@@ -67,7 +67,6 @@ def test_consecutive_failures_open_breaker_and_jobs_keep_their_attempts(declare,
     assert set(Job.objects.values_list("attempt", flat=True)) == {0}
 
 
-@pytest.mark.extended(except_ids=["{}", "{'sequence_key': 'all'}"])
 @pytest.mark.parametrize(
     "options", [{}, {"sequence_key": "all"}, {"concurrency": 1}, {"rate_limit": RateLimit(20, per=1, burst=1)}], ids=str
 )
@@ -263,7 +262,6 @@ def test_deleted_breaker_is_recreated_and_can_open(declare, start):
     worker.drain()
 
 
-@pytest.mark.extended
 def test_always_failing_job_does_not_block_other_jobs_forever(declare, start, start_breaker_task):
     is_healthy = threading.Event()
 

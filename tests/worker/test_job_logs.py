@@ -256,7 +256,6 @@ def test_a_child_that_crashes_leaves_its_records(declare, run_until_empty, confi
     assert messages(handle) == ["the fork exited with 7"]
 
 
-@pytest.mark.extended(except_ids=["thread-hang", "async-ahang", "async-ahang_in_sync_code", "process-hang"])
 @pytest.mark.parametrize(
     ("executor", "handler"),
     [
@@ -292,9 +291,7 @@ def test_the_stack_is_requested_without_notifications(declare, start, configure,
     wait_until(lambda: "the_bank" in jobs("stack", str(handle.id)).out, "the stack arrives")
 
 
-@pytest.mark.parametrize(
-    "options", [{"timeout": 1}, pytest.param({"heartbeat_timeout": 1}, marks=pytest.mark.extended)], ids=str
-)
+@pytest.mark.parametrize("options", [{"timeout": 1}, {"heartbeat_timeout": 1}], ids=str)
 def test_a_timeout_saves_the_stack(declare, run_until_empty, gate, start, options):
     @declare(max_attempts=1, **options)
     def wait_at_the_gate():
@@ -337,7 +334,6 @@ def test_an_abandoned_thread_leaves_its_stack_and_logs_nothing_afterwards(declar
     assert (stack.source, "gate.wait()" in stack.message, messages(handle)) == ("abandoned", True, [])
 
 
-@pytest.mark.extended
 def test_a_child_inside_a_c_function_leaves_its_stack(declare, run_until_empty, configure):
     configure(STOP_GRACE_SECONDS=0.1)
     handle = declare(executor="process", timeout=1, max_attempts=1)(logging_jobs.hold_the_gil).enqueue()

@@ -61,7 +61,6 @@ def compute(released):
 KINDS = [sleep_in_c, swallow, raise_in_finally, end_at_the_limit, wait_in_sql, compute]
 
 
-@pytest.mark.extended
 def test_pool_keeps_its_capacity_after_100_mixed_timeouts(declare, start, gate, request):
     """After each kind of handler in KINDS has timed out, all slots can still run jobs concurrently."""
     released = threading.Event()

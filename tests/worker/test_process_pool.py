@@ -51,7 +51,6 @@ def test_results_and_errors_match_thread_executor(harness):
     assert opened.error.error_class.endswith("OpenTransaction")
 
 
-@pytest.mark.extended
 def test_a_child_that_logs_faster_than_the_worker_reads_does_not_block_the_others(make_harness):
     harness = make_harness(2)
     has_logged = threading.Event()
@@ -70,7 +69,6 @@ def test_a_child_that_logs_faster_than_the_worker_reads_does_not_block_the_other
         harness.take()
 
 
-@pytest.mark.extended
 def test_jobs_are_spread_over_all_children_and_run_once(make_harness):
     harness = make_harness(3)
     harness.give("pid", *range(1, 3001))
@@ -83,7 +81,6 @@ def test_jobs_are_spread_over_all_children_and_run_once(make_harness):
     wait_until(lambda: harness.pool.backlog_size == 0 and not harness.pool.running_ids(), "nothing waits or runs")
 
 
-@pytest.mark.extended
 def test_megabyte_arguments_reach_child(make_harness):
     harness = make_harness(2)
     text = "x" * 1_000_000
@@ -99,7 +96,6 @@ def test_a_job_that_may_not_begin_is_released(harness):
     assert harness.take()[0].outcome is Outcome.RELEASED
 
 
-@pytest.mark.extended
 def test_fast_jobs_behind_slow_job_move_to_another_child(make_harness, tmp_path):
     harness = make_harness(2)
     harness.give("nothing", *range(100, 400))
@@ -137,7 +133,6 @@ def test_take_back_releases_unstarted_jobs_from_pool_and_child(harness, tmp_path
 # Child crashes and replacement
 
 
-@pytest.mark.extended(except_ids=["segfault-SIGSEGV"])
 @pytest.mark.parametrize(
     ("how", "cause"),
     [
@@ -168,14 +163,12 @@ def test_child_crash_loses_only_the_running_job(make_harness, caplog, how, cause
     assert harness.take()[0].outcome is Outcome.COMPLETED
 
 
-@pytest.mark.extended
 def test_child_crash_on_last_attempt_makes_dead_letter(harness):
     harness.give("end", 1, path=str(harness.path), how="kill", columns={"max_attempts": 1})
 
     assert harness.take()[0].next_state is JobState.DEAD
 
 
-@pytest.mark.extended
 def test_killed_idle_child_is_replaced(harness, caplog):
     [first] = harness.pids()
     os.kill(first, 9)
@@ -185,7 +178,6 @@ def test_killed_idle_child_is_replaced(harness, caplog):
     assert "child.died" in caplog.text
 
 
-@pytest.mark.extended
 def test_child_death_is_detected_while_its_fork_is_alive(harness):
     result = harness.run("leave_fork")
 
@@ -194,7 +186,6 @@ def test_child_death_is_detected_while_its_fork_is_alive(harness):
     assert harness.run("nothing").outcome is Outcome.COMPLETED
 
 
-@pytest.mark.extended
 def test_a_handler_that_forks_and_uses_the_orm_keeps_its_connection(harness):
     backends = {harness.run("fork").result for _ in range(20)}
 
@@ -215,7 +206,6 @@ def test_exceeding_memory_limit_fails_job_and_replaces_child(make_harness, caplo
     assert "child.died" not in caplog.text
 
 
-@pytest.mark.extended
 def test_child_is_replaced_after_max_jobs_without_losing_results(make_harness, caplog):
     harness = make_harness(2, max_jobs=10)
     harness.give("pid", *range(1, 31))
@@ -229,7 +219,6 @@ def test_child_is_replaced_after_max_jobs_without_losing_results(make_harness, c
     assert "child.died" not in caplog.text
 
 
-@pytest.mark.extended
 def test_child_is_replaced_despite_lingering_handler_thread(make_harness):
     harness = make_harness(1, max_jobs=1)
 
@@ -239,7 +228,6 @@ def test_child_is_replaced_despite_lingering_handler_thread(make_harness):
     assert first.result != second.result
 
 
-@pytest.mark.extended
 def test_child_startup_failure_is_logged_and_retried(make_harness, caplog):
     harness = make_harness(1, settings_module="tests.no_such_settings")
     harness.give("nothing", 1, 2)
@@ -260,7 +248,6 @@ def test_too_low_memory_limit_is_a_startup_failure(make_harness, caplog):
     assert [claim.id for claim in harness.pool.take_backlog()] == [1]
 
 
-@pytest.mark.extended
 def test_resize_adds_children_and_lets_surplus_children_finish(make_harness, tmp_path):
     harness = make_harness(1)
     gate = tmp_path / "gate"
@@ -280,7 +267,6 @@ def test_resize_adds_children_and_lets_surplus_children_finish(make_harness, tmp
     assert [result.outcome for result in [harness.run("nothing")]] == [Outcome.COMPLETED]
 
 
-@pytest.mark.extended(except_ids=["False-poll"])
 @pytest.mark.parametrize("call", ["read", "poll"])
 @pytest.mark.parametrize("holds_gil", [False, True])
 def test_reading_the_stack_does_not_interrupt_a_system_call(harness, tmp_path, call, holds_gil):
@@ -299,7 +285,6 @@ def test_reading_the_stack_does_not_interrupt_a_system_call(harness, tmp_path, c
     os.close(descriptor)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     ("how", "is_replaced"), [("subclass", True), ("group", True), ("cause", True), ("name", False), ("reason", False)]
 )

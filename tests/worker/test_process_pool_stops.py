@@ -16,7 +16,6 @@ pytestmark = pytest.mark.slow
 __all__ = ["harness", "make_harness"]
 
 
-@pytest.mark.extended(except_ids=["sql-stop3"])
 @pytest.mark.parametrize(("how", "stop"), [*((how, CANCELLED) for how in child_jobs.BUSY), ("sql", TIMED_OUT)])
 def test_busy_handler_stops_on_first_interrupt_and_child_survives(harness, rows, how, stop):
     harness.give("busy", 1, path=str(harness.path), how=how)
@@ -53,7 +52,6 @@ def test_interrupt_for_one_job_does_not_affect_another(harness):
     assert (result.job_id, result.outcome) == (2, Outcome.INTERRUPTED)
 
 
-@pytest.mark.extended(except_ids=["swallow"])
 @pytest.mark.parametrize("name", ["swallow", "hash"])
 def test_unstoppable_handler_is_killed_and_other_jobs_complete(harness, name, rows):
     harness.give("nothing", *range(100, 300))

@@ -124,7 +124,6 @@ def assert_exits_as_stuck(worker, is_blocked, caplog):
         assert worker.is_killed.wait(60)
 
 
-@pytest.mark.extended(except_ids=["worker.draining"])
 @pytest.mark.slow
 @pytest.mark.parametrize("event", ["worker.draining", "worker.stopped"])
 def test_worker_stuck_in_logging_during_shutdown_exits(declare, start, gate, caplog, event):

@@ -48,7 +48,6 @@ def outcomes(handle):
 SLOTS = 3
 
 
-@pytest.mark.extended(except_ids=["threads-unaware reclaimer"])
 @pytest.mark.parametrize("reclaimer", ["aware reclaimer", "unaware reclaimer"])
 @pytest.mark.parametrize("pool", ["threads", "children", "async"])
 @pytest.mark.expects_errors("job.dead")
@@ -82,7 +81,6 @@ def test_a_crash_leaves_only_the_jobs_with_a_slot_in_doubt(  # noqa: PLR0917
     assert all("may or may not have run" in each.reason for each in ArchivedJob.objects.filter(id__in=dead))
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("job.dead")
 def test_job_whose_child_dies_is_dead_until_it_is_redriven(start, tracker):
     start("--child-processes", "1", settings=IN_CHILDREN)
@@ -99,7 +97,6 @@ def test_job_whose_child_dies_is_dead_until_it_is_redriven(start, tracker):
     assert outcomes(dying) == [Outcome.LOST, Outcome.COMPLETED]
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("job.dead")
 def test_shutdown_releases_the_jobs_that_wait_inside_a_stuck_child(start, tracker, tmp_path):
     path = tmp_path / "starts"
@@ -116,7 +113,6 @@ def test_shutdown_releases_the_jobs_that_wait_inside_a_stuck_child(start, tracke
     assert count_starts(path).keys() == ids_in(JobState.COMPLETED) | {stuck.id}
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("job.dead", "handler.abandoned")
 def test_job_whose_child_is_killed_after_a_timeout_is_dead(start, tracker):
     start("--child-processes", "1", settings=IN_CHILDREN)

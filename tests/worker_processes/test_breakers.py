@@ -7,7 +7,7 @@ from django_pgbroker.models import Breaker, BreakerChange, Execution, Job
 from tests.maintenance.waiting import wait_until
 from tests.worker_processes.processes import SHORT_LEASE
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 
 OPEN, HALF_OPEN, CLOSED = 1, 2, 0
 

@@ -12,7 +12,7 @@ from django_pgbroker.operations.actions.jobs import redrive_jobs
 from tests.maintenance.waiting import wait_until
 from tests.operations.job_actions.bulk_rows import add_dead_letters
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 
 COUNT = 4_000
 KILLS = 3

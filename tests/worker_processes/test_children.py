@@ -142,7 +142,6 @@ def test_children_load_what_the_urlconf_and_the_checks_import(site):
     assert {"received from_urls", "received from_check"} <= set(worker.lines)
 
 
-@pytest.mark.extended
 def test_children_skip_the_checks_if_the_worker_does(site):
     site.write(jobs=BOTH, site_urls="raise ImportError")
     job_id = site.enqueue("in_child")
@@ -151,7 +150,6 @@ def test_children_skip_the_checks_if_the_worker_does(site):
     site.wait_until_completed(job_id)
 
 
-@pytest.mark.extended
 def test_children_import_the_urlconf_that_the_worker_has(site):
     site.write(library="def work(): pass", site_urls="import library; job('late', executor='process')(library.work)")
     job_id = site.enqueue("late")
@@ -160,7 +158,6 @@ def test_children_import_the_urlconf_that_the_worker_has(site):
     site.wait_until_completed(job_id)
 
 
-@pytest.mark.extended
 def test_children_know_celery_tasks_wherever_they_are_imported(site):
     task = "from celery import shared_task\n@shared_task(name=__name__)\ndef work(): (HERE / __name__).touch()"
     site.write(
@@ -181,7 +178,6 @@ def test_children_know_celery_tasks_wherever_they_are_imported(site):
         wait_until((site.folder / name).exists, f"{name} runs")
 
 
-@pytest.mark.extended
 def test_children_know_a_django_task_that_only_the_urlconf_imports(site):
     pytest.importorskip("django.tasks")
     with (site.folder / "site_settings.py").open("a") as file:
@@ -205,7 +201,6 @@ def test_children_know_a_django_task_that_only_the_urlconf_imports(site):
 # Job types that children can't load
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(("launcher", "cause"), [("in memory", "made_up"), ("configure", "DJANGO_SETTINGS_MODULE")])
 @pytest.mark.expects_errors(
     "child.failed_to_start", "worker.job_types_skipped", "ModuleNotFoundError", "ConfigurationError"
@@ -224,7 +219,6 @@ def test_a_worker_takes_no_process_jobs_if_children_cannot_load_the_settings(sit
     assert worker.has_logged("worker.left_jobs")
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("child.failed_to_start", "worker.job_types_skipped", "ModuleNotFoundError")
 def test_celery_tasks_wait_for_a_worker_whose_children_can_load_them(site):
     task = "@app.task(name='work')\ndef work(): print('ran')\nif 'made_up' in sys.modules: "
@@ -237,7 +231,6 @@ def test_celery_tasks_wait_for_a_worker_whose_children_can_load_them(site):
     assert other.lines.count("ran") == 1
 
 
-@pytest.mark.extended
 def test_a_worker_warns_if_children_get_other_settings(site):
     site.write(jobs=BOTH)
     job_id = site.enqueue("in_child")
@@ -248,7 +241,6 @@ def test_a_worker_warns_if_children_get_other_settings(site):
     assert worker.has_logged("child.settings_differ")
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("failure", ["raise ImportError('no such thing')", "os._exit(7)"])
 @pytest.mark.expects_errors("child.failed_to_start", "worker.job_types_skipped", "ImportError")
 def test_jobs_wait_until_children_can_start_again(site, failure):
@@ -268,7 +260,6 @@ def test_jobs_wait_until_children_can_start_again(site, failure):
     assert Execution.objects.get(job_id=in_new_queue).attempt == 1
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("worker.job_types_skipped")
 def test_only_the_job_type_that_children_lack_is_skipped(site):
     site.write(jobs=BOTH, fragile="assert not IS_CHILD, 'the cause'\njob('fragile', executor='process')(lambda: None)")
@@ -289,7 +280,6 @@ def test_only_the_job_type_that_children_lack_is_skipped(site):
     assert any("fragile" in line and "the cause" in line for line in worker.lines)
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("worker.job_types_skipped")
 def test_a_job_type_that_a_deploy_removes_is_left_to_other_workers(site):
     site.write(jobs="job('old', executor='process')(lambda: (HERE / 'site_setup/jobs.py').write_text(''))")
@@ -303,7 +293,6 @@ def test_a_job_type_that_a_deploy_removes_is_left_to_other_workers(site):
 # Output
 
 
-@pytest.mark.extended(except_ids=["process"])
 @pytest.mark.parametrize("executor", ["thread", "process"])
 def test_output_appears_while_the_job_runs(site, executor):
     site.write(
@@ -323,7 +312,6 @@ def test_output_appears_while_the_job_runs(site, executor):
     assert [worker.output.count(each) for each in ("logged line", "job.started", "hidden line")] == [1, 1, 0]
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
 @pytest.mark.parametrize(("verbosity", "count"), [("1", 0), ("2", 1)])
 def test_verbosity_shows_the_info_lines_of_celery_tasks(site, pool, verbosity, count):
@@ -369,7 +357,6 @@ def work(ctx):
 )
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("max_jobs", [None, 1])
 def test_exit_hooks_finish_before_the_worker_exits(site, max_jobs):
     site.write(jobs=HOOKS)
@@ -384,7 +371,6 @@ def test_exit_hooks_finish_before_the_worker_exits(site, max_jobs):
     assert {"finished atexit", "finished signal", "finished thread"} <= set(before_exit)
 
 
-@pytest.mark.extended
 def test_the_replacement_does_not_wait_for_exit_hooks(site):
     site.write(jobs=HOOKS)
     job_ids = site.enqueue("work"), site.enqueue("work")
@@ -395,7 +381,6 @@ def test_the_replacement_does_not_wait_for_exit_hooks(site):
     wait_until(lambda: worker.output.count("finished atexit") == 2, "both children finish their hooks")
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("ending", ["timeout", "second signal", "worker killed"])
 def test_an_exit_hook_that_hangs_in_c_is_ended(site, ending):
     site.write(

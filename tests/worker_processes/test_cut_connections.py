@@ -55,7 +55,6 @@ def test_cutting_each_connection_in_turn_loses_and_repeats_no_job(start, tracker
     assert not worker.has_logged("Traceback")
 
 
-@pytest.mark.extended
 def test_idle_worker_recovers_after_all_connections_are_cut(start, tracker, rows):
     worker = start("--concurrency", "1")
     first = tracker.enqueue(jobs.quick)

@@ -38,7 +38,6 @@ def run(job_id, keys):
     return done.returncode, done.stdout
 
 
-@pytest.mark.extended
 def test_debugger_can_pause_for_longer_than_the_lease_and_the_timeout(tracker):
     handle = tracker.enqueue(jobs.debugged)
     pause = SHORT_LEASE["LEASE_SECONDS"] + 1
@@ -51,7 +50,6 @@ def test_debugger_can_pause_for_longer_than_the_lease_and_the_timeout(tracker):
     assert tracker.count("done") == 1
 
 
-@pytest.mark.extended
 def test_leaving_the_debugger_fails_the_attempt(tracker):
     handle = tracker.enqueue(jobs.debugged)
     status, output = run(handle.id, "quit\n")

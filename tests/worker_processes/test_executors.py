@@ -50,7 +50,6 @@ def outcomes(handle):
     return [Outcome(execution.outcome) for execution in found]
 
 
-@pytest.mark.extended
 def test_killed_child_costs_only_its_own_job_an_attempt(start_worker, tracker, executor_jobs):
     worker = start_worker("children", "--child-processes", "2")
     on_children = {"queue": "children"}
@@ -72,7 +71,6 @@ def test_killed_child_costs_only_its_own_job_an_attempt(start_worker, tracker, e
     assert worker.is_alive
 
 
-@pytest.mark.extended
 def test_externally_killed_child_is_replaced_and_its_job_runs_again(start_worker, tracker):
     worker = start_worker("children", "--child-processes", "1")
     handle = tracker.enqueue(jobs.gated.using(queue="children"), gate="open")
@@ -99,7 +97,6 @@ def test_killed_worker_leaves_no_child_processes(start_worker, tracker, executor
     wait_until(lambda: not any(map(is_running, children)), "all are gone")
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     ("queue", "name"), [("children", "wait_for_stop"), ("loop", "wait_for_stop_async"), ("threads", "wait_for_stop")]
 )
@@ -116,7 +113,6 @@ def test_a_drain_reaches_the_handlers_of_every_executor(start_worker, tracker, q
     assert handle.status() is JobState.PENDING
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("queue", ["children", "loop"])
 def test_drain_timeout_releases_running_jobs(start_worker, tracker, queue, executor_jobs):
     worker = start_worker(queue, DRAIN_SECONDS=0.5)
@@ -142,7 +138,6 @@ BUSY_CASES = [
 ]  # fmt: skip
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("stop", ["timed out", "cancelled"])
 @pytest.mark.expects_errors("job.dead", "handler.abandoned", "QueryCanceled", "OperationalError")
 def test_busy_handlers_stop_on_timeout_or_cancel_and_the_worker_continues(
@@ -176,7 +171,6 @@ def test_busy_handlers_stop_on_timeout_or_cancel_and_the_worker_continues(
     wait_until(lambda: not rows.one(sleeping), "the statements are cancelled")
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("ends", ["returns", "raises"])
 def test_fork_that_returns_from_the_handler_exits_and_records_nothing(start_worker, tracker, ends, executor_jobs):
     worker = start_worker("loop,threads,children", "--concurrency", "1", "--child-processes", "1")

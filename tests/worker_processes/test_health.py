@@ -65,7 +65,6 @@ def test_probes_respond_from_startup_until_the_drain_ends(start, tracker):
     assert handle.status() is JobState.COMPLETED
 
 
-@pytest.mark.extended(except_ids=["1"])
 @pytest.mark.parametrize("processes", [1, 2])
 def test_port_in_use_is_an_error_at_startup(start, processes):
     with socket.create_server(("127.0.0.1", 0)) as server:
@@ -79,7 +78,6 @@ def test_port_in_use_is_an_error_at_startup(start, processes):
     assert not worker.has_logged("worker.started")
 
 
-@pytest.mark.extended
 def test_each_process_has_its_own_port(start):
     first = free_pair_of_ports()
     supervisor = start("--processes", "2", "--health-port", str(first), wait=False).wait_until_ready(2)

@@ -73,7 +73,6 @@ def outcomes(handle):
     return list(Execution.objects.filter(job_id=handle.id).values_list("outcome", flat=True))
 
 
-@pytest.mark.extended(except_ids=["runserver", "gunicorn"])
 @pytest.mark.parametrize(
     "command",
     [RUNSERVER, f"{RUNSERVER} --noreload", f"{GUNICORN} --preload --workers 2", f"{GUNICORN} --threads 2", UVICORN],
@@ -94,7 +93,6 @@ def test_worker_starts_with_the_server_and_a_stop_costs_no_attempt(site, tracker
     assert Job.objects.filter(id=handle.id, state=JobState.PENDING, attempt=0).exists()
 
 
-@pytest.mark.extended
 def test_replaced_gunicorn_process_takes_over_without_another_request(site, tracker):
     handle = tracker.enqueue(jobs.stubborn.using(max_attempts=1))
     site.start(f"{GUNICORN} --preload --max-requests 1")
@@ -104,7 +102,6 @@ def test_replaced_gunicorn_process_takes_over_without_another_request(site, trac
     assert outcomes(handle) == [Outcome.INTERRUPTED]
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("was sent SIGKILL")
 def test_another_process_takes_over_after_a_crash_but_not_after_an_operator_drains(site, tracker):
     site.start(f"{GUNICORN} --workers 2")
@@ -117,7 +114,6 @@ def test_another_process_takes_over_after_a_crash_but_not_after_an_operator_drai
     assert (Worker.objects.count(), Job.objects.count()) == (2, 1)
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("SyntaxError")
 def test_runserver_runs_no_jobs_while_the_project_fails_to_load(site, tracker, tmp_path):
     (tmp_path / "broken.py").write_text(BROKEN_APP)
@@ -181,7 +177,6 @@ time.sleep(120)
 """
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("name", ["waitress", "hypercorn", "unknown"])
 def test_server_that_leaves_sigterm_alone_requeues_jobs_or_warns_once(site, tracker, name):
     handle = tracker.enqueue(jobs.stubborn.using(max_attempts=1))
@@ -262,7 +257,6 @@ def test_server_without_real_threads_is_refused(monkeypatch, name, module, hint)
         servers._refuse_in_web_server()
 
 
-@pytest.mark.extended(except_ids=["reload"])
 @pytest.mark.parametrize(
     ("command", "executor"),
     [("manage.py pgbroker_worker --reload", "thread"), (RUNSERVER, "thread"), (RUNSERVER, "process")],

@@ -41,7 +41,6 @@ def start_three(start, request):
     return start_three
 
 
-@pytest.mark.extended(except_ids=["processes"])
 def test_jobs_of_killed_workers_complete_elsewhere_after_their_leases_expire(start_three, tracker, rows):
     """One killed worker leaves its row behind, and the other's row is deleted."""
     count_living = start_three()
@@ -61,7 +60,6 @@ def test_jobs_of_killed_workers_complete_elsewhere_after_their_leases_expire(sta
         assert lost.finished_at >= lost.leased_at + timedelta(seconds=SHORT_LEASE["LEASE_SECONDS"])
 
 
-@pytest.mark.extended
 def test_outcome_from_a_frozen_worker_is_rejected_and_the_worker_continues(start, tracker, rows):
     zombie = start("--concurrency", "1", "--no-maintenance", settings=SHORT_LEASE, wait=False)
     other = start("--concurrency", "1", wait=False)
@@ -88,7 +86,6 @@ def test_outcome_from_a_frozen_worker_is_rejected_and_the_worker_continues(start
     assert outcomes(handle) == [Outcome.LOST, Outcome.COMPLETED]
 
 
-@pytest.mark.extended
 def test_job_that_kills_its_worker_is_dead_after_max_attempts(start, tracker, rows, gateway):
     handle = tracker.enqueue(jobs.suicide)
     for attempt in (1, 2, 3):

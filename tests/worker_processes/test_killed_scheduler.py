@@ -87,7 +87,6 @@ def reset(schedules, due):
     schedules.rows.run("delete from pgbroker.queue where name = 'new'")
 
 
-@pytest.mark.extended
 def test_kill_after_any_statement_creates_each_occurrence_once(schedules, due):
     lasts = []
     for last in count(1):
@@ -105,7 +104,6 @@ def test_kill_after_any_statement_creates_each_occurrence_once(schedules, due):
     assert last > 25
 
 
-@pytest.mark.extended
 def test_connection_cut_after_any_statement_loses_and_duplicates_nothing(schedules, due):
     for last in count(1):
         reset(schedules, due)

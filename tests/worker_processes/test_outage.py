@@ -42,7 +42,6 @@ def query_one(server, text):
         return row[0] if row else None
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("job.dead")
 def test_workers_survive_an_outage_and_handle_signals_during_it(server):
     database = database_of(server)
@@ -75,7 +74,6 @@ def test_workers_survive_an_outage_and_handle_signals_during_it(server):
         assert worker.output.count("worker.database_lost") == 1
 
 
-@pytest.mark.extended
 def test_unmigrated_database_is_an_error_that_suggests_migrate(server):
     query_one(server, "create database unmigrated")
     database = {**database_of(server), "NAME": "unmigrated"}
@@ -89,7 +87,6 @@ def test_unmigrated_database_is_an_error_that_suggests_migrate(server):
     assert "Traceback" not in worker.output
 
 
-@pytest.mark.extended
 def test_a_worker_that_starts_before_its_server_waits_for_it(server):
     server.command("stop")
     worker = ManageProcess(("pgbroker_worker", "--no-maintenance"), {}, database_of(server))

@@ -37,7 +37,6 @@ def stop_reasons():
     return list(Worker.objects.order_by("id").values_list("stop_reason", flat=True))
 
 
-@pytest.mark.extended
 def test_killed_process_is_restarted_and_every_job_completes(supervise, tracker):
     supervisor = supervise(3, "--concurrency", "2", settings=SHORT_LEASE)
     handles = [tracker.enqueue(jobs.sleepy, seconds=0.05) for _ in range(100)]
@@ -78,7 +77,6 @@ def test_sigterm_drains_all_processes_under_load(supervise, tracker):
     assert not supervisor.has_logged("supervisor.worker_restarted")
 
 
-@pytest.mark.extended
 def test_sigterm_to_all_processes_at_once_drains_without_aborting(supervise, tracker):
     supervisor = supervise(2, "--concurrency", "1")
     handles = [tracker.enqueue(jobs.gated, gate="open") for _ in range(2)]
@@ -96,7 +94,6 @@ def test_sigterm_to_all_processes_at_once_drains_without_aborting(supervise, tra
     assert stop_reasons() == ["stopped"] * 2
 
 
-@pytest.mark.extended
 def test_second_ctrl_c_releases_all_jobs_immediately(supervise, tracker):
     supervisor = supervise(2, "--concurrency", "1")
     handles = [tracker.enqueue(jobs.stubborn) for _ in range(2)]
@@ -111,7 +108,6 @@ def test_second_ctrl_c_releases_all_jobs_immediately(supervise, tracker):
     assert set(left.values_list("state", "attempt")) == {(JobState.PENDING, 0)}
 
 
-@pytest.mark.extended
 def test_workers_drain_and_exit_when_their_supervisor_is_killed(supervise, tracker):
     supervisor = supervise(2, "--concurrency", "1")
     handle = tracker.enqueue(jobs.gated, gate="open")
@@ -128,7 +124,6 @@ def test_workers_drain_and_exit_when_their_supervisor_is_killed(supervise, track
     assert stop_reasons() == ["stopped"] * 2
 
 
-@pytest.mark.extended
 def test_worker_stopped_by_a_control_command_is_not_restarted(supervise, tracker, rows):
     supervisor = supervise(2)
     first, second = workers()
@@ -145,7 +140,6 @@ def test_worker_stopped_by_a_control_command_is_not_restarted(supervise, tracker
     assert not supervisor.has_logged("supervisor.worker_restarted")
 
 
-@pytest.mark.extended
 def test_worker_drained_by_a_signal_is_restarted(supervise, tracker):
     supervisor = supervise(1)
     os.kill(workers()[0].process_id, signal.SIGTERM)
@@ -155,7 +149,6 @@ def test_worker_drained_by_a_signal_is_restarted(supervise, tracker):
     wait_until(lambda: handle.status() is JobState.COMPLETED, "it works", seconds=SECONDS)
 
 
-@pytest.mark.extended
 def test_until_empty_ends_when_every_process_has_nothing_left(start, tracker):
     handles = [tracker.enqueue(jobs.quick) for _ in range(30)]
     supervisor = start("--processes", "2", "--until-empty", wait=False)
@@ -165,7 +158,6 @@ def test_until_empty_ends_when_every_process_has_nothing_left(start, tracker):
     assert not supervisor.has_logged("supervisor.worker_restarted")
 
 
-@pytest.mark.extended
 def test_only_the_first_two_processes_run_maintenance(supervise, rows):
     """The second is a standby in case the first is killed. More would only use up connections."""
     supervise(3)

@@ -27,7 +27,6 @@ def test_worker_exits_with_the_recycled_status_after_max_jobs(start, tracker):
     assert Worker.objects.get().stop_reason == "stopped"
 
 
-@pytest.mark.extended
 def test_recycling_waits_for_running_jobs(start, tracker):
     first = tracker.enqueue(jobs.gated, gate="open")
     worker = start("--concurrency", "2", "--max-jobs", "2", settings={"DRAIN_SECONDS": 0.2})
@@ -40,7 +39,6 @@ def test_recycling_waits_for_running_jobs(start, tracker):
     assert (first.status(), third.status()) == (JobState.COMPLETED, JobState.PENDING)
 
 
-@pytest.mark.extended
 def test_the_supervisor_starts_a_fresh_process_at_once(start, tracker):
     handles = [tracker.enqueue(jobs.quick) for _ in range(6)]
     supervisor = start("--processes", "1", "--concurrency", "1", "--max-jobs", "2", wait=False)
@@ -55,7 +53,6 @@ def test_the_supervisor_starts_a_fresh_process_at_once(start, tracker):
     assert len(set(Execution.objects.values_list("worker_id", flat=True))) == 3
 
 
-@pytest.mark.extended
 def test_until_empty_ends_although_processes_are_recycled(start, tracker):
     handles = [tracker.enqueue(jobs.quick) for _ in range(5)]
     supervisor = start("--processes", "1", "--max-jobs", "2", "--until-empty", wait=False)
@@ -63,7 +60,6 @@ def test_until_empty_ends_although_processes_are_recycled(start, tracker):
     assert {handle.status() for handle in handles} == {JobState.COMPLETED}
 
 
-@pytest.mark.extended
 def test_memory_limit_is_checked_after_a_job(start, tracker):
     worker = start("--max-memory", "1")
     assert worker.is_alive
@@ -73,7 +69,6 @@ def test_memory_limit_is_checked_after_a_job(start, tracker):
     assert re.search(r"worker\.recycled: .*\d+ MiB", worker.output)
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("handler.abandoned", "worker.too_many_hung")
 def test_too_many_hanging_handlers_end_the_process(start, tracker, rows):
     handle = tracker.enqueue(jobs.stubborn)

@@ -24,7 +24,7 @@ def resident_mb(pid):
 
 @pytest.mark.parametrize(
     ("count", "per_second"),
-    [pytest.param(20_000, 5_000, marks=pytest.mark.extended), pytest.param(1_000_000, 10_000, marks=pytest.mark.drill)],
+    [pytest.param(20_000, 5_000, marks=pytest.mark.slow), pytest.param(1_000_000, 10_000, marks=pytest.mark.drill)],
 )
 def test_large_redrive_keeps_its_rate_limit_with_flat_memory(start, rows, count, per_second):
     for _ in range(count // 10_000):  # One large insert can exceed the statement timeout.

@@ -106,7 +106,6 @@ def run_word(declare):
     return run_word
 
 
-@pytest.mark.extended
 @pytest.mark.expects_errors("SyntaxError")
 def test_edits_restart_the_worker_and_a_syntax_error_keeps_the_old_one(project, run_word):
     worker = project.start()
@@ -131,7 +130,6 @@ def test_edits_restart_the_worker_and_a_syntax_error_keeps_the_old_one(project, 
     assert list(Worker.objects.order_by("id").values_list("stop_reason", flat=True)) == ["stopped"] * 3
 
 
-@pytest.mark.extended
 def test_running_job_finishes_before_the_restart(project, tracker):
     worker = project.start()
     project.wait_for_worker(1)

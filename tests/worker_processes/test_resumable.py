@@ -16,7 +16,6 @@ DEPLOYS = 4
 STEPS = 2 * DEPLOYS
 
 
-@pytest.mark.extended
 def test_a_job_of_many_steps_survives_deploys_and_runs_each_step_once(start, tracker):
     """In each rolling deploy, the new worker starts before the old one receives SIGTERM in the middle of a step."""
     handle = tracker.enqueue(jobs.stepwise, steps=STEPS)
@@ -45,7 +44,6 @@ def test_a_job_of_many_steps_survives_deploys_and_runs_each_step_once(start, tra
     assert not JobStep.objects.exists()
 
 
-@pytest.mark.extended
 def test_kill_during_a_step_repeats_only_that_step(start, tracker):
     for number in range(4):
         tracker.open(f"step {number}")
@@ -61,7 +59,6 @@ def test_kill_during_a_step_repeats_only_that_step(start, tracker):
     assert ArchivedJob.objects.get(pk=handle.id).deaths == 1
 
 
-@pytest.mark.extended
 def test_rows_written_with_the_cursor_are_stored_exactly_once(start, tracker):
     handle = tracker.enqueue(jobs.import_rows, rows=12, dies_at=7)
     first = start("--concurrency", "1", settings=SHORT_LEASE, wait=False)

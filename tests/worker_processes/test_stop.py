@@ -13,7 +13,6 @@ from tests.worker_processes import jobs
 pytestmark = [pytest.mark.slow, pytest.mark.oldest]
 
 
-@pytest.mark.extended(except_ids=["15"])
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_first_signal_finishes_running_jobs_and_releases_prefetched_ones(start, tracker, rows, number):
     with transaction.atomic():
@@ -38,7 +37,6 @@ def test_first_signal_finishes_running_jobs_and_releases_prefetched_ones(start, 
     assert Worker.objects.get().stop_reason == "stopped"
 
 
-@pytest.mark.extended(except_ids=["sync"])
 @pytest.mark.parametrize("handler", [jobs.stubborn, jobs.stubborn_async], ids=["sync", "async"])
 def test_handlers_that_outlast_the_drain_are_interrupted_without_using_an_attempt(start, tracker, handler):
     handles = [tracker.enqueue(handler) for _ in range(4)]
@@ -67,7 +65,6 @@ def test_second_signal_releases_all_jobs_and_exits_with_status_1(start, tracker)
     assert Worker.objects.get().stop_reason == "aborted"
 
 
-@pytest.mark.extended
 def test_a_job_that_holds_a_logging_lock_does_not_keep_the_process_alive(start, tracker):
     handle = tracker.enqueue(jobs.stuck_in_logging)
     worker = start("--concurrency", "1", settings={"DRAIN_SECONDS": 0.1})

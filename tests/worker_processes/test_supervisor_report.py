@@ -6,7 +6,7 @@ from tests.maintenance.waiting import wait_until
 from tests.worker_processes import jobs
 from tests.worker_processes.processes import ManageProcess, database_of_this_run
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 
 
 def test_a_supervisor_reports_once_and_child_processes_log_their_jobs(tracker):

@@ -125,7 +125,6 @@ def check_accounts(schedules, schedule, policy, expected):
         assert each["count"] == sum(first <= instant <= last for instant in expected)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("zone", ["America/New_York", "Australia/Lord_Howe", "Pacific/Apia"])
 def test_every_occurrence_is_created_once_around_offset_changes(schedules, zone):
     for night in find_offset_changes(zone, YEARS[zone]):

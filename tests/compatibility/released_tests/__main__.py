@@ -47,8 +47,9 @@ def main():
     extract_release(RELEASES[options.release], folder, paths=())
     for path in CURRENT.split():
         if (ROOT / path).is_dir():
-            shutil.rmtree(folder / path)
-            shutil.copytree(ROOT / path, folder / path)
+            if not path.startswith("tests/"):  # A release may load fixtures that have been removed since.
+                shutil.rmtree(folder / path)
+            shutil.copytree(ROOT / path, folder / path, dirs_exist_ok=True)
         else:
             shutil.copy2(ROOT / path, folder / path)
     command = [

@@ -67,7 +67,7 @@ def test_unknown_id_is_refused_while_other_jobs_are_changed(case):
     assert [(refusal.job_id, refusal.kind) for refusal in report.refusals] == [(4_711_000, RefusalKind.NOT_FOUND)]
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @EVERY_ACTION
 @EVERY_STATE
 def test_no_action_changes_a_lease(case, state):
