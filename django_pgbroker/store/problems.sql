@@ -190,7 +190,7 @@ candidate as materialized (
         select id, attempt, is_named, row_number() over (partition by job_type_id order by attempt desc, id) as place
         from (
             select id, attempt - (state = {{ job.running }})::int as attempt, job_type_id, created_at, true as is_named
-            from pgbroker.job where id = any (%(ids)s::bigint[] || array(select last_job_id from recent))
+            from pgbroker.job where id = any (array(select unnest(%(ids)s::bigint[]) union all select last_job_id from recent))
             union all
             select head.*, false from affected cross join lateral (
                 (select id, attempt, job_type_id, created_at from pgbroker.job
