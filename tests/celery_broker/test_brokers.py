@@ -1,6 +1,5 @@
 """Queues that stay on Redis or RabbitMQ, and the Celery workers that serve them."""
 
-import gc
 import traceback
 from contextlib import ExitStack
 from datetime import UTC, datetime
@@ -8,7 +7,7 @@ from uuid import uuid4
 
 import kombu
 import pytest
-from celery import chain, chord
+from celery import chain, chord, signals
 from django.core.checks import run_checks
 from django.db import connection, transaction
 from django.test.utils import CaptureQueriesContext
@@ -42,7 +41,6 @@ def redis(tmp_path_factory):
         with RedisClient.from_url(server.start().url) as client:
             client.config_set("proto-max-bulk-len", "16mb")
         yield server
-        gc.collect()  # Results unsubscribe when they are collected, which would stall a later test.
 
 
 @pytest.fixture(params=["redis", "rabbitmq"])
@@ -111,11 +109,15 @@ def start_celery(app, redis, tmp_path, settings):
     def retry_in_transaction():
         return ["pgbroker"]
 
+    backends = {app.backend}  # Each thread that sends a task has its own.
+    signals.before_task_publish.connect(lambda **_: backends.add(app.backend), weak=False)
+
     with ExitStack() as cleanup:
         yield start
     # A result that is garbage collected after Redis has stopped would otherwise try to unsubscribe for a minute.
-    app.backend.result_consumer.stop()
-    app.backend.result_consumer._pubsub = None
+    for backend in backends:
+        backend.result_consumer.stop()
+        backend.result_consumer._pubsub = None
 
 
 def finish(result):
