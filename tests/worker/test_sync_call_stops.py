@@ -184,3 +184,28 @@ def test_a_call_that_its_handler_gave_up_runs_while_the_job_does(make_harness, c
 
     assert make_harness(handler, sync_threads=1).run(1)[0].outcome is Outcome.COMPLETED
     assert finished
+
+
+def test_a_background_task_that_gives_up_after_its_job_does_not_stop_its_call(
+    make_harness, call, spinner, connection_check
+):
+    tasks, finished = [], []
+
+    async def handler(ctx):
+        if ctx.id == 1:
+            tasks.append(asyncio.create_task(call(lambda: spinner.spin() or finished.append(True))))
+            await asyncio.sleep(0)
+        else:
+            tasks[0].cancel()
+            await asyncio.wait(tasks)
+
+    harness = make_harness(handler)
+    harness.run(1)
+    connection_check[1].set()
+    wait_until(lambda: spinner.has_started, "the call starts")
+
+    harness.give(2)
+    harness.take()
+
+    spinner.is_released = True
+    wait_until(lambda: finished, "the call finishes", seconds=30)

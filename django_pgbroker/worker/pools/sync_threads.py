@@ -3,6 +3,7 @@
 asgiref would use one thread for the whole process. Here jobs share several, and each job is pinned to one of them.
 """
 
+import asyncio
 import os
 import threading
 import time
@@ -164,6 +165,8 @@ class SyncThreads:
         self._other_threads = [_SyncThread(f"pgbroker-loose-{each}", keeps_connections=False) for each in range(count)]
         self._pinned: dict[int, _SyncThread] = {}
         self._callers: set[int] = set()
+        #: Jobs that have just finished, until the loop has delivered the cancellations that they requested.
+        self._leaving: set[int] = set()
         #: For thread-sensitive calls.
         self.sensitive: Executor = _Executor(self.call_in_pinned_thread)
         #: For all other calls.
@@ -191,13 +194,13 @@ class SyncThreads:
     def _submit(self, thread: _SyncThread, call: _Call) -> Future[Any]:
         if self._is_running(call.token):
             self._callers.add(call.token)
-            call.on_late_cancel = partial(self._stop_if_job_finished, thread)
+            call.on_late_cancel = partial(self._stop_if_leaving, thread)
         thread.submit(call)
         return call
 
-    def _stop_if_job_finished(self, thread: _SyncThread, call: _Call) -> None:
+    def _stop_if_leaving(self, thread: _SyncThread, call: _Call) -> None:
         """A task can end before its cancellation reaches its call. ``leave`` misses a call that starts in between."""
-        if call.token not in self._callers:
+        if call.token in self._leaving:
             thread.stop(call)
 
     def leave(self, token: int) -> None:
@@ -205,6 +208,8 @@ class SyncThreads:
         if token not in self._callers:
             return
         self._callers.discard(token)
+        self._leaving.add(token)
+        asyncio.get_running_loop().call_soon(self._leaving.discard, token)
         if pinned := self._pinned.pop(token, None):
             pinned.load -= 1
         for thread, call in self._find_calls(token):
