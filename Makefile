@@ -3,7 +3,6 @@
 PYTHON ?=
 ARGS ?=
 PYTEST_ARGS ?=
-MARKERS :=
 BOOT := python3 tools/bootstrap.py
 RUN := .venv/bin/python
 export PYTHON
@@ -62,7 +61,7 @@ demo: environment ## Run the example project until Ctrl-C (options: ARGS=--once,
 	@$(RUN) manage.py demo $(ARGS)
 
 test: compile-tests ## Test the main behavior of each feature (or all of one folder: PYTEST_ARGS=tests/domain)
-	@$(PYTEST) $(if $(MARKERS),-m "$(MARKERS)",--quick) $(PYTEST_ARGS)
+	@$(PYTEST) $(if $(findstring command,$(origin MARKERS)),-m "$(MARKERS)",--quick) $(PYTEST_ARGS)
 
 test-all: compile-tests ## Run every other test of behavior, including processes, faults, upgrades and a browser
 	@$(PYTEST) --not-quick $(PYTEST_ARGS)

@@ -24,6 +24,7 @@ def test_one_more(): ...
         ("--quick -n1", ["a one[1]", "a one_more", "b one[1]"]),
         ("--not-quick", ["b one_more", "c one[1]", "c one_more"]),
         ("--quick tests/test_c.py", ["c one[1]", "c one_more"]),
+        ("--quick -k one_more", ["a one_more", "b one_more", "c one_more"]),
     ],
 )
 def test_each_level_runs_its_tests(tmp_path, pytestconfig, arguments, expected):
