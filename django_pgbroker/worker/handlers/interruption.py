@@ -35,6 +35,8 @@ class Interruptible:
         self._lock = threading.Lock()
         self._thread_id: int | None = None
         self._is_thrown = False
+        #: Whether the last ``throw`` has yet to raise its exception.
+        self.is_pending = False
 
     @property
     def thread_id(self) -> int | None:
@@ -66,8 +68,8 @@ class Interruptible:
         with self._lock:
             if self._thread_id is None or not is_due():
                 return False
-            self._is_thrown = True
-            _set_exception(self._thread_id, _make_thrown(stop))
+            self._is_thrown = self.is_pending = True
+            _set_exception(self._thread_id, _make_thrown(stop, self))
             return True
 
     def run_inside(self, action: Callable[[int], None], is_due: Callable[[], bool]) -> None:
@@ -86,11 +88,12 @@ def release_logging_locks() -> None:
                 lock.release()
 
 
-def _make_thrown(stop: Stop) -> type[JobStopped]:
+def _make_thrown(stop: Stop, region: Interruptible) -> type[JobStopped]:
     """Return a subclass without arguments, because CPython creates the instance itself."""
 
     class Thrown(JobStopped):
         def __init__(self) -> None:
+            region.is_pending = False
             super().__init__(stop)
 
     Thrown.__qualname__ = Thrown.__name__ = JobStopped.__name__

@@ -102,13 +102,14 @@ class LoopThread:
 class _Entry:
     """A running job, its task and the loop that the task runs on."""
 
-    __slots__ = ("begun_at", "claim", "loop_thread", "task")
+    __slots__ = ("begun_at", "claim", "is_stopped", "loop_thread", "task")
 
     def __init__(self, claim: ClaimedJob, loop_thread: LoopThread) -> None:
         self.claim = claim
         self.begun_at = time.monotonic()
         self.loop_thread = loop_thread
         self.task: asyncio.Task[Any] | None = None
+        self.is_stopped = False
 
 
 class AsyncioPool:
@@ -200,6 +201,7 @@ class AsyncioPool:
         """Cancel the statement and the task. On the last call, also raise ``JobStopped`` in its synchronous code."""
         if (entry := self._running.get(lease_token)) is None:
             return
+        entry.is_stopped = True
         if is_last_call:
             self._threads.throw(lease_token, stop)
         self._threads.cancel_statements(lease_token)
@@ -277,7 +279,7 @@ class AsyncioPool:
         job_token.set(token)
         result = await self._execute(entry.claim)
         is_tracked = self._running.pop(token, None) is not None
-        self._threads.leave(token)
+        self._threads.leave(token, is_stopped=entry.is_stopped)
         if not is_tracked:
             self._hung.pop(token, None)
         else:

@@ -166,7 +166,8 @@ class SyncThreads:
         self._pinned: dict[int, _SyncThread] = {}
         self._callers: set[int] = set()
         #: Jobs that have just finished, until the loop has delivered the cancellations that they requested.
-        self._leaving: set[int] = set()
+        #: The value says whether the worker stopped the job.
+        self._leaving: dict[int, bool] = {}
         #: For thread-sensitive calls.
         self.sensitive: Executor = _Executor(self.call_in_pinned_thread)
         #: For all other calls.
@@ -201,19 +202,25 @@ class SyncThreads:
     def _stop_if_leaving(self, thread: _SyncThread, call: _Call) -> None:
         """A task can end before its cancellation reaches its call. ``leave`` misses a call that starts in between."""
         if call.token in self._leaving:
-            thread.stop(call)
+            self._stop(thread, call)
 
-    def leave(self, token: int) -> None:
+    def leave(self, token: int, *, is_stopped: bool) -> None:
         """Stop tracking a finished job. A thread that is still running one of its calls is interrupted and replaced."""
         if token not in self._callers:
             return
         self._callers.discard(token)
-        self._leaving.add(token)
-        asyncio.get_running_loop().call_soon(self._leaving.discard, token)
+        self._leaving[token] = is_stopped
+        asyncio.get_running_loop().call_soon(self._leaving.pop, token, None)
         if pinned := self._pinned.pop(token, None):
             pinned.load -= 1
         for thread, call in self._find_calls(token):
-            thread.stop(call)
+            self._stop(thread, call)
+
+    def _stop(self, thread: _SyncThread, call: _Call) -> None:
+        thread.stop(call)
+        if self._leaving[call.token]:
+            # A query that started after the stop can hold the interrupt back. Queries that clean up after it must run.
+            self._statements.cancel_inside(call.region, lambda: call.region.is_pending)
 
     def _find_calls(self, token: int) -> list[tuple[_SyncThread, _Call]]:
         threads = (*self._sensitive_threads, *self._other_threads)
