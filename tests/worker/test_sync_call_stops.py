@@ -106,12 +106,12 @@ def test_a_queued_call_that_starts_as_its_job_ends_does_not_run_on(make_harness,
     assert harness.take()[0].outcome is Outcome.COMPLETED
 
 
-def test_a_query_that_starts_just_after_the_stop_is_cancelled(broker_database, make_harness, rows, call):
-    is_blocked, may_query, may_cancel = threading.Event(), threading.Event(), threading.Event()
+def test_the_query_of_a_call_that_starts_just_after_the_stop_is_cancelled(rows, make_harness, call, connection_check):
+    is_blocked, may_cancel, (_, may_query) = threading.Event(), threading.Event(), connection_check
 
     async def handler(ctx):
         asyncio.get_running_loop().call_soon(lambda: is_blocked.set() or may_cancel.wait(60))
-        await call(lambda: may_query.wait(60) and query_value("select pg_sleep(600)"))
+        await call(lambda: query_value("select pg_sleep(600)"))
 
     harness = make_harness(handler)
     harness.give(1)
@@ -124,6 +124,39 @@ def test_a_query_that_starts_just_after_the_stop_is_cancelled(broker_database, m
 
     assert harness.take()[0].outcome is Outcome.TIMED_OUT
     wait_until(lambda: not rows.one(SLEEPING), "the query ends", seconds=30)
+
+
+def test_a_call_gets_one_cancel_request_so_that_its_cleanup_query_is_spared(rows, make_harness, call, monkeypatch):
+    """This counts the requests. Whether the query outlasts the interrupt depends on its duration and the versions."""
+    requests, cleaning, may_end = [], threading.Lock(), threading.Lock()
+    cleaning.acquire()
+    may_end.acquire()
+
+    def work():
+        try:
+            query_value("select pg_sleep(600)")
+        finally:
+            cleaning.release()
+            may_end.acquire(timeout=60)  # Like a query, this holds the interrupt back.
+
+    async def handler(ctx):
+        try:
+            await call(work)
+        finally:
+            cleaning.acquire(timeout=60)
+
+    harness = make_harness(handler)
+    cancel = harness.pool._statements.cancel
+    monkeypatch.setattr(harness.pool._statements, "cancel", lambda thread: requests.append(cancel(thread)))
+    harness.give(1)
+    wait_until(lambda: rows.one(SLEEPING), "the query starts")
+
+    harness.stop(1, TIMED_OUT)
+
+    assert harness.take()[0].outcome is Outcome.TIMED_OUT
+    wait_until(lambda: all(each.name != "pgbroker-cancel" for each in threading.enumerate()), "requests are sent")
+    may_end.release()
+    assert len(requests) == 1
 
 
 def test_an_interrupted_call_can_clean_up(broker_database, make_harness, call, spinner):

@@ -218,8 +218,10 @@ class SyncThreads:
 
     def _stop(self, thread: _SyncThread, call: _Call) -> None:
         thread.stop(call)
-        if self._leaving[call.token]:
-            # A query that started after the stop can hold the interrupt back. Queries that clean up after it must run.
+        # A call that started after the worker's cancel request gets its own, because a query can hold the interrupt
+        # back. A second request, or one after the interrupt, could cancel a query that cleans up.
+        if self._leaving[call.token] and call.is_cancel_requested and not call.is_statement_cancelled:
+            call.is_statement_cancelled = True
             self._statements.cancel_inside(call.region, lambda: call.region.is_pending)
 
     def _find_calls(self, token: int) -> list[tuple[_SyncThread, _Call]]:
