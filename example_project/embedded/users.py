@@ -120,4 +120,6 @@ def remove(directory: ServerDirectory) -> bool:
     with server_lock(directory):
         server.stop(directory)
         delete(directory)
+    if lock := _held_locks.pop(directory.home, None):
+        lock.close()
     return True
