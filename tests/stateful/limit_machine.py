@@ -67,6 +67,8 @@ class LimitHistories(Histories):
         super().__init__(broker)
         for table in _EMPTY:
             broker.rows.run(f"delete from pgbroker.{table}")
+        # A key's ID is a hash of its limit's ID, and decides on which of several full keys a job is parked.
+        broker.rows.run("select setval(pg_get_serial_sequence('pgbroker.job_limit', 'id'), 1)")
         sync_limits("default")
         self.maximums = dict(_DECLARED_MAXIMUMS)
         self.subjects: dict[int, Subject] = {}

@@ -11,7 +11,8 @@ from django_pgbroker import Exponential
 from django_pgbroker.store import gateway as gateway_module
 from django_pgbroker.store.statement import statement
 from tests.stateful.database import pack
-from tests.stateful.limit_machine import DECLARED, SYNC, TENANTS, LimitHistories
+from tests.stateful.limit_machine import DECLARED, PACK, PER_ACCOUNT, SYNC, TENANTS, LimitHistories, Subject
+from tests.stateful.machine import EnqueueRequest
 from tests.stateful.test_job_lifecycle import DRILL_SECONDS, HISTORIES
 from tests.worker.handlers import declare
 
@@ -37,6 +38,23 @@ def run(broker, declare):
 
 def test_limits_sequences_and_unique_keys_hold_in_random_histories(run):
     run(with_seed=0, max_examples=8, stateful_step_count=60, phases=[Phase.generate])
+
+
+def test_a_replayed_history_parks_its_jobs_on_the_same_keys(run, broker):
+    """Hypothesis replays a failing history, and reports an error of its own if that takes another course."""
+    parked_on = set()
+    for _ in range(8):
+        history = LimitHistories(broker)
+        order = EnqueueRequest(3, "fast", PACK, 0, 0, None, 1), Subject(PACK, "default", 1)
+        history.begin([order], None, {PER_ACCOUNT: 1, "warehouse": 1, "tenant:*": 1})
+        history.claim_all_that_fit()
+        parked_on.add(
+            broker.rows.one(
+                "select min(name) from pgbroker.job join pgbroker.limit_key on limit_key.id = parked_on"
+                " join pgbroker.job_limit on job_limit.id = limit_id"
+            )
+        )
+    assert parked_on in ({PER_ACCOUNT}, {"warehouse"}, {"tenant:*"})
 
 
 @pytest.mark.drill
