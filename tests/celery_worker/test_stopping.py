@@ -13,7 +13,7 @@ import django_pgbroker as broker
 from django_pgbroker import JobState
 from django_pgbroker.models import ArchivedJob, Job, Worker
 from tests.celery_broker.helpers import job_of
-from tests.celery_worker.workers import WAIT, final_state, sidecar_of
+from tests.celery_worker.workers import WAIT, final_state, processes_of, sidecar_of
 from tests.maintenance.waiting import wait_until
 from tests.worker_processes.processes import SHORT_LEASE
 
@@ -47,6 +47,7 @@ def test_only_a_task_with_acks_late_runs_again(site, victim):
     worker = site.start("-c 2", **SHORT_LEASE)
     early, late, waiting = site.begin("early"), site.begin("late", "wait_late"), site.send("add", 1, 1)
     if victim == "cold":
+        site.wait_until_listed(worker, "active", 2)  # Celery terminates only these.
         worker.send(signal.SIGQUIT)
     else:
         os.kill({"worker": worker.pid, "sidecar": sidecar_of(worker), "all": -worker.pid}[victim], signal.SIGKILL)
@@ -60,6 +61,25 @@ def test_only_a_task_with_acks_late_runs_again(site, victim):
     with pytest.raises(WorkerLostError):
         early.get(**WAIT)
     assert (final_state(early), site.records.count("early"), site.records.count("late")) == (JobState.DEAD, 1, 2)
+
+
+def test_a_task_that_starts_during_a_cold_shutdown_keeps_its_lease_and_its_outcome(site):
+    worker = site.start("-c 1", **SHORT_LEASE)
+    [child] = processes_of(worker) - {worker.pid, sidecar_of(worker)}
+    assert final_state(site.send("add", 1, 1)) is JobState.COMPLETED
+    os.kill(child, signal.SIGSTOP)
+    result = site.send("wait", "starting")
+    site.wait_until_listed(worker, "reserved", 1)
+    site.wait_until_listed(worker, "active", 0)  # Meanwhile, the event loop has written the task to the child.
+    worker.send(signal.SIGQUIT)
+    os.kill(child, signal.SIGCONT)
+    site.wait_for("starting")
+    expiry = Job.objects.get().lease_expires_at
+    wait_until(lambda: Job.objects.get().lease_expires_at > expiry, "the lease is renewed")
+
+    site.finish("starting")
+    worker.wait()
+    assert (final_state(result), site.records.count("starting")) == (JobState.COMPLETED, 1)
 
 
 def test_tasks_that_were_offered_behind_a_slow_one_return_to_their_queue(site):

@@ -97,6 +97,11 @@ class Site:
         self.wait_for(name)
         return result
 
+    def wait_until_listed(self, worker, state, count):
+        """Wait until the main process lists tasks as "reserved" or "active". A child can be ahead of it."""
+        read = getattr(self.app.control.inspect([worker.node], timeout=60), state)
+        wait_until(lambda: len(read()[worker.node]) == count, f"{count} tasks are {state}")
+
     def finish(self, name):
         (self.folder / name).touch()
 
