@@ -28,7 +28,7 @@ OLDEST_IN_CI := $(addprefix tests/, \
 	typed_arguments/test_jobs.py typed_arguments/test_values.py worker/test_sync_call_stops.py)
 
 # The folders of each part of `make drill`. Split a part before it takes 20 minutes.
-DRILLS := admin bench celery faults guides stateful plans processes setups upgrades
+DRILLS := admin bench celery faults guides stateful plans processes upgrades
 DRILL_admin := tests/admin tests/limit_management
 DRILL_bench := tests/bench
 DRILL_celery := tests/celery_differential
@@ -37,7 +37,6 @@ DRILL_guides := $(filter-out %/test_upgrade_guide.py,$(wildcard tests/operations
 DRILL_stateful := tests/stateful tests/row_level_security
 DRILL_plans := tests/enqueue_options tests/maintenance tests/query_plans tests/store
 DRILL_processes := tests/celery_worker tests/known_bugs tests/worker_processes
-DRILL_setups := tests/project_setups
 DRILL_upgrades := tests/compatibility tests/operations_guides/test_upgrade_guide.py
 DRILL_other := $(foreach part,$(DRILLS),$(addprefix --ignore=,$(DRILL_$(part))))
 
@@ -80,6 +79,9 @@ $(DRILLS:%=drill-%) drill-other: drill-%: compile-tests
 	@$(PYTEST) --maxprocesses=4 -m drill -o faulthandler_timeout=0 $(DRILL_$*) $(PYTEST_ARGS)
 
 drill-extended: test-all
+
+drill-setups: compile-tests
+	@$(PYTEST) -m "" tests/project_setups $(PYTEST_ARGS)
 
 drill-released: environment ## Run the last release's own tests on this code (or an earlier one's: ARGS=--release=0.3.0)
 	@$(RUN) -m tests.compatibility.released_tests $(ARGS) $(PYTEST_ARGS)

@@ -4,7 +4,7 @@ import pytest
 
 from tests.maintenance.waiting import wait_until
 
-pytestmark = pytest.mark.drill
+pytestmark = pytest.mark.slow
 
 
 def run_migrates_at_once(harness, count):

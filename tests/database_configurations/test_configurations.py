@@ -69,13 +69,8 @@ def run_project(postgres_server, tmp_path):
         server.execute(f"drop role {ROLE}")
 
 
-@pytest.mark.parametrize(
-    "names",
-    [
-        *(pytest.param(each, marks=pytest.mark.slow) for each in COMBINATIONS),
-        *(pytest.param(each, marks=pytest.mark.drill) for each in CONFIGURATIONS),
-    ],
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("names", [*COMBINATIONS, *CONFIGURATIONS])
 @pytest.mark.expects_errors("job.dead", "QueryCanceled", "OperationalError")
 def test_jobs_and_commands_work(run_project, names):
     report = run_project(names)

@@ -141,7 +141,6 @@ def test_the_demo_ends_when_its_worker_does_and_shows_why(demo: StartDemo, folde
     assert running.output.read_text() == Mentions("worker", -9)
 
 
-@pytest.mark.drill
 def test_killing_make_stops_the_demo(demo: StartDemo, folder: Path, tmp_path: Path) -> None:
     makefile = tmp_path / "Makefile"
     makefile.write_text(f"demo:\n\t@'{sys.executable}' '{MANAGE}' demo '{folder}'\n")

@@ -15,14 +15,14 @@ SETUPS = [
     "pgbouncer_transaction",
     pytest.param("pool", marks=pytest.mark.oldest),  # Celery 5.5 treats the pool differently when it forks.
     "pghistory",
-    *(
-        pytest.param(name, marks=pytest.mark.drill)
-        for name in (
-            "pgbouncer_session", "server_side_binding", "pgtrigger", "cachalot", "silk", "debug_toolbar",
-            "sqlcommenter",
-        )
-    ),
-]  # fmt: skip
+    "pgbouncer_session",
+    "server_side_binding",
+    "pgtrigger",
+    "cachalot",
+    "silk",
+    "debug_toolbar",
+    "sqlcommenter",
+]
 
 COUNT_JOBS = "from django_pgbroker.models import Job; print(f'{Job.objects.count()} jobs')"
 

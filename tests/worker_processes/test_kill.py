@@ -119,7 +119,6 @@ def test_only_the_jobs_that_crash_their_worker_become_dead_letters(start, tracke
     assert archived[healthy.id] == (JobState.COMPLETED, 1, 0)
 
 
-@pytest.mark.drill
 @pytest.mark.expects_errors("job.dead")
 def test_supervisor_replaces_each_killed_process_until_the_job_is_dead(start, tracker, rows):
     supervisor = start("--concurrency", "1", "--processes", "3", settings=SHORT_LEASE, wait=False).wait_until_ready(3)
