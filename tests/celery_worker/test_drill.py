@@ -95,6 +95,7 @@ class Drill:
     "job.dead", "celery.sidecar_exited", *KILLED_CHILD_ERRORS, *CONNECTION_ERRORS, *LEASE_ERRORS
 )
 @pytest.mark.expects_errors("exited with 'signal 15")  # The cold shutdown after the sidecar's death ends the children.
+@pytest.mark.expects_errors("BrokenPipeError")  # From a child that was starting when its main process was killed.
 def test_kills_and_restarts_lose_no_task_and_leave_no_process(server, site, capsys):
     started_at = time.monotonic()
     drill = Drill(site, server)
