@@ -1,5 +1,7 @@
 """A task that will never run gets a result, so that its caller doesn't wait forever."""
 
+import sys
+
 import pytest
 from celery import chord, signals
 from celery.exceptions import ChordError, WorkerLostError
@@ -89,6 +91,30 @@ def test_a_task_that_is_cancelled_after_its_worker_has_died_is_revoked(app, gate
     result = declare(app, name="late", acks_late=True)(lambda: None).delay()
     lose(gateway, rows, result, "cancel_requested_at = now()")
     assert (job_of(result).status(), result.state) == (JobState.CANCELLED, "REVOKED")
+
+
+@pytest.mark.parametrize("is_rejected", [False, True])
+@pytest.mark.parametrize("cause", ["crashes", "exit"])
+def test_a_lost_task_fails_once_whether_or_not_celery_would_requeue_it(app, gateway, rows, cause, is_rejected):
+    calls = []
+    task = declare(app, name="late", acks_late=True, reject_on_worker_lost=is_rejected)(lambda: sys.exit(3))
+
+    @declare(app, name="errback")
+    def errback(request, error, traceback):
+        calls.append(("errback", request.id, type(error)))
+
+    def receive(task_id, exception, **_):
+        calls.append(("signal", task_id, type(exception)))
+
+    result = task.apply_async(link_error=errback.s())
+    signals.task_failure.connect(receive)
+    try:
+        lose(gateway, rows, result, "deaths = 100") if cause == "crashes" else run_jobs(raise_errors=False)
+    finally:
+        signals.task_failure.disconnect(receive)
+
+    assert (job_of(result).status(), result.state) == (JobState.DEAD, "FAILURE")
+    assert calls == [("errback", result.id, WorkerLostError), ("signal", result.id, WorkerLostError)]
 
 
 def test_a_task_that_keeps_crashing_workers_fails_instead_of_being_quarantined(app, gateway, rows):

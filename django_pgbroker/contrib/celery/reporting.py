@@ -82,10 +82,26 @@ def report_dead(failure: JobFailure) -> None:
 
 
 def report_lost(request: Any, reason: str) -> None:
+    """Fail a task that won't run again. With ``reject_on_worker_lost``, Celery only asks to requeue it."""
+    requeues: list[bool] = []
+    request.on_reject = lambda _logger, _errors, requeue: requeues.append(requeue)
     try:
         raise WorkerLostError(reason)
-    except WorkerLostError:
-        request.on_failure(ExceptionInfo(), return_ok=True)
+    except WorkerLostError as error:
+        request.on_failure(info := ExceptionInfo(), return_ok=True)
+        if any(requeues):
+            _report_failure(request, error, info)
+
+
+def _report_failure(request: Any, error: Exception, info: Any) -> None:
+    task, context = request.task, read_context(request)
+    task.backend.mark_as_failure(request.id, error, request=Context(context), store_result=request.store_errors)
+    call = {"task_id": request.id, "args": request.args, "kwargs": request.kwargs}
+    task.push_request(context)
+    try:
+        signals.task_failure.send(task, exception=error, traceback=info.traceback, einfo=info, **call)
+    finally:
+        task.pop_request()
 
 
 def report_cancelled(*, job_id: int, by_handler: bool = False, **_: Any) -> None:

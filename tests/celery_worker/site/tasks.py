@@ -288,3 +288,16 @@ def start_thread(**kwargs):
 
     if getattr(settings, "CELERY_STARTS_THREAD", False):
         threading.Thread(target=tick, daemon=True).start()
+
+
+class DiesAfterSuccess(Task):
+    def on_success(self, *args):
+        os.kill(os.getpid(), signal.SIGKILL)
+
+
+app.task(name="die_after_success", base=DiesAfterSuccess)(record)
+
+
+@app.task(name="exit")
+def exit_thread():
+    raise SystemExit(3)
