@@ -114,7 +114,11 @@ def start_celery(app, redis, tmp_path, settings):
 
     with ExitStack() as cleanup:
         yield start
-    # A result that is garbage collected after Redis has stopped would otherwise try to unsubscribe for a minute.
+    stop_result_consumers(backends)
+
+
+def stop_result_consumers(backends):
+    """A result that is garbage collected after Redis has stopped would otherwise try to unsubscribe for a minute."""
     for backend in backends:
         backend.result_consumer.stop()
         backend.result_consumer._pubsub = None

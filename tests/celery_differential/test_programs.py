@@ -11,7 +11,7 @@ from celery import Celery
 from redis import Redis
 
 from django_pgbroker.models import Job
-from tests.celery_broker.test_brokers import redis
+from tests.celery_broker.test_brokers import redis, stop_result_consumers
 from tests.celery_differential.differences import list_unexplained
 from tests.celery_differential.programs import Call, Program, generate
 from tests.celery_differential.runs import Run
@@ -62,6 +62,7 @@ def compare(site, redis, tmp_path):
         return ours.observe()
 
     yield compare
+    stop_result_consumers([site.app.backend, peer.app.backend])
     peer.close()
     peer.app.close()
 

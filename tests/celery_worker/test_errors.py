@@ -74,6 +74,14 @@ def test_a_task_waits_while_its_revocations_cannot_be_read(site):
     assert (site.records.count("waited"), ArchivedJob.objects.get().attempt) == (1, 1)
 
 
+def test_a_task_that_is_revoked_on_its_way_to_the_pool_frees_its_slot(site):
+    site.start()
+
+    assert final_state(site.send("revoked_on_receipt", "started")) is JobState.CANCELLED
+    assert site.call("add", 1, 2) == 3
+    assert "started" not in site.records
+
+
 @pytest.mark.expects_errors("job.dead", *KILLED_CHILD_ERRORS)
 def test_a_child_that_dies_after_its_success_or_in_its_last_attempt(site):
     last = site.send("die_requeued", "last")

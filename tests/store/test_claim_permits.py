@@ -51,3 +51,13 @@ def test_an_empty_poll_reports_its_duration(session, job_rows, move_clock):
     move_clock("-1 minute")
     [found] = run_cycle(session, (), [QueuePoller("default", 1, job_rows.queue, 0.05, 5.0).poll(3, 0.0)]).found
     assert found.status.claim_seconds >= 60
+
+
+def test_a_refused_worker_polls_again_soon_and_does_not_take_the_queue_for_empty(session, job_rows, holders):
+    poller = QueuePoller("default", 1, job_rows.queue, 0.05, 5.0, job_type_ids=f"{{{job_rows.job_type}}}")
+    [found] = run_cycle(session, (), [poller.poll(3, 100.0)._replace(needs_permit=True)]).found
+
+    found.update_poller(100.0)
+
+    assert (found.is_refused, poller.is_empty) == (True, False)
+    assert 100.0 < poller.next_poll_at < 101.0

@@ -4,6 +4,7 @@ import asyncio
 import threading
 from collections import Counter
 from contextlib import nullcontext
+from dataclasses import replace
 from datetime import timedelta
 from queue import SimpleQueue
 from secrets import token_hex
@@ -446,3 +447,20 @@ def test_only_the_projects_database_and_our_own_writes_are_waited_for(declare, s
     wait_until(lambda: Execution.objects.values("job_id").distinct().count() == 3, "each job has run")
     outcomes = {how: Execution.objects.filter(job_id=each.id).first().outcome for how, each in handles.items()}
     assert outcomes == {"unknown database": Outcome.FAILED, "own write": Outcome.FAILED, "enqueue": Outcome.SNOOZED}
+
+
+def test_a_worker_changes_its_queues_although_the_server_has_no_other_connection(declare, opened, start, monkeypatch):
+    handle = declare("tests.other", queue="other")(lambda: None).enqueue()
+    worker = start().worker
+    wait_for_heartbeat()
+    connect = opened.connect
+
+    def refuse_another(*args):
+        opened.refused = ("handler",) if "worker" in opened.names else ()
+        return connect(*args)
+
+    monkeypatch.setattr(opened, "connect", refuse_another)
+    worker.change_options(replace(worker.options, queues=parse_queues("default,other")))
+
+    wait_until(lambda: handle.status() is JobState.COMPLETED, "the new queue is served")
+    assert opened.refusals

@@ -2,7 +2,7 @@
 
 import pytest
 
-from django_pgbroker.domain.attempt_results import decide_after_return
+from django_pgbroker.domain.attempt_results import decide_after_return, release
 from django_pgbroker.domain.records import AckReport
 from django_pgbroker.worker.claims import InFlightJobs
 from tests.worker.claims import make_claim
@@ -102,3 +102,17 @@ def test_cycle_ending_during_renewal_does_not_mark_lease_lost(first):
 def test_a_busy_outcome_of_a_replaced_claim_is_refused(in_flight, first):
     in_flight.end_cycle(AckReport(busy=frozenset({7}), stale=NOTHING))
     assert in_flight.take_refused() == [(completed(first), first)]
+
+
+@pytest.mark.parametrize("decide", [completed, release])
+def test_a_waiting_outcome_is_refused_when_its_job_is_claimed_again(first, second, decide, caplog):
+    jobs = InFlightJobs()
+    jobs.add([first, other := make_claim(8)])
+    jobs.accept([decide(first), completed(other)])
+
+    jobs.add([second])
+
+    assert jobs.take_refused() == [(decide(first), first)]
+    assert jobs.begin_cycle(10) == [completed(other)]
+    assert second in jobs.claims
+    assert ("lease.lost" in caplog.text) is (decide is completed)

@@ -11,6 +11,7 @@ from pathlib import Path
 import billiard
 from celery import Task, signals
 from celery.exceptions import Ignore, Reject, SoftTimeLimitExceeded
+from celery.worker import state as worker_state
 from celery.worker.control import control_command
 from celery.worker.request import Request
 from django.conf import settings
@@ -301,3 +302,12 @@ app.task(name="die_after_success", base=DiesAfterSuccess)(record)
 @app.task(name="exit")
 def exit_thread():
     raise SystemExit(3)
+
+
+app.task(name="revoked_on_receipt")(record)
+
+
+@signals.task_received.connect
+def revoke_on_receipt(request, **kwargs):
+    if request.name == "revoked_on_receipt":
+        worker_state.revoked.add(request.id)
