@@ -28,16 +28,17 @@ OLDEST_IN_CI := $(addprefix tests/, \
 	typed_arguments/test_jobs.py typed_arguments/test_values.py worker/test_sync_call_stops.py)
 
 # The folders of each part of `make drill`. Split a part before it takes 20 minutes.
-DRILLS := admin bench celery faults guides stateful plans processes upgrades
+DRILLS := admin bench celery faults guides stateful plans processes upgrades large-upgrades
 DRILL_admin := tests/admin tests/limit_management
 DRILL_bench := tests/bench
 DRILL_celery := tests/celery_differential
 DRILL_faults := tests/fault_injection
-DRILL_guides := $(filter-out %/test_upgrade_guide.py,$(wildcard tests/operations_guides/test_*.py)) tests/metrics
+DRILL_guides := $(filter-out tests/operations_guides/test_upgrade_%,$(wildcard tests/operations_guides/test_*.py)) tests/metrics
 DRILL_stateful := tests/stateful tests/row_level_security
 DRILL_plans := tests/enqueue_options tests/maintenance tests/query_plans tests/store
 DRILL_processes := tests/celery_worker tests/known_bugs tests/worker_processes
 DRILL_upgrades := tests/compatibility tests/operations_guides/test_upgrade_guide.py
+DRILL_large-upgrades := tests/operations_guides/test_upgrade_at_size.py
 DRILL_other := $(foreach part,$(DRILLS),$(addprefix --ignore=,$(DRILL_$(part))))
 
 .PHONY: help demo test test-all test-slow test-oldest lint docs drill bench soak stop clean
