@@ -234,7 +234,7 @@ from (
 -- locks:   none
 -- index:   archived_job_dead_fingerprint
 {{ count_matching(
-    pgbroker.archived_job where state = {{ job.dead }} and fingerprint = %(fingerprint)s::bigint,
+    {{ dead_letters_of(%(fingerprint)s::bigint) }} order by fingerprint,
     {{ archived_job_filter }}
 ) }};
 

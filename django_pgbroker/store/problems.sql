@@ -21,8 +21,13 @@ absence as materialized (
 
 
 -- fragment: dead_letters_of
--- The dead letters of the fingerprint $1, as the rest of a FROM clause.
-pgbroker.archived_job where state = {{ job.dead }} and fingerprint = $1
+-- The dead letters of the fingerprint $1, as the rest of a FROM clause. Order them by fingerprint first, so that only
+-- archived_job_dead_fingerprint can serve them. See find_group_window.
+pgbroker.archived_job
+where state >= {{ job.dead }}
+  and fingerprint is not null
+  and (fingerprint, id) >= ($1, 0)
+  and (fingerprint, id) <= ($1, 9223372036854775807)
 
 
 -- name: measure_worker_absence
@@ -134,7 +139,7 @@ judged as materialized (
         seen.*, coalesce(occurred_at, pgbroker.clock() - %(seconds)s::float8 * interval '1 second') as since,
         raised_at is not null and (
             select true from {{ dead_letters_of(seen.fingerprint) }} and finished_at <= seen.occurred_at and {{ is_not_alert }}
-            order by id limit 1
+            order by fingerprint, id limit 1
         ) is null as is_return
     from seen
     where (is_recent and details @> '{"is_return": true}') is not true
@@ -145,7 +150,7 @@ select
         select count(*)
         from (
             select finished_at, correlation_id from {{ dead_letters_of(judged.fingerprint) }} and finished_at <= judged.last_seen_at
-            order by id desc limit %(bound)s::bigint
+            order by fingerprint desc, id desc limit %(bound)s::bigint
         ) as newest
         where finished_at > judged.since and {{ is_not_alert }}
     ),
@@ -245,7 +250,7 @@ from unnest(%(fingerprints)s::bigint[], %(since)s::timestamptz[], %(alerted_at)s
 where coalesce(
     (
         select true from {{ dead_letters_of(alerted.fingerprint) }} and finished_at > alerted.since and {{ is_not_alert }}
-        order by id desc limit 1
+        order by fingerprint desc, id desc limit 1
     ),
     (
         select created_at <= alerted.alerted_at from pgbroker.job
@@ -301,7 +306,7 @@ select
     (
         select id
         from {{ dead_letters_of(%(fingerprint)s::bigint) }} and finished_at > %(since)s::timestamptz and {{ is_not_alert }}
-        order by id
+        order by fingerprint, id
         limit 1
     )
 from pgbroker.error_group
