@@ -117,6 +117,15 @@ def test_a_lost_task_fails_once_whether_or_not_celery_would_requeue_it(app, gate
     assert calls == [("errback", result.id, WorkerLostError), ("signal", result.id, WorkerLostError)]
 
 
+def test_a_task_that_exits_after_its_success_calls_no_errback(app):
+    calls = []
+    options = {"acks_late": True, "reject_on_worker_lost": True, "on_success": lambda *_: sys.exit(3)}
+    errback = declare(app, name="errback")(lambda request, error, traceback: calls.append(error))
+    result = declare(app, name="late", **options)(lambda: None).apply_async(link_error=errback.s())
+    run_jobs(raise_errors=False)
+    assert (result.state, calls) == ("SUCCESS", [])
+
+
 def test_a_task_that_keeps_crashing_workers_fails_instead_of_being_quarantined(app, gateway, rows):
     result = declare(app, name="late", acks_late=True)(lambda: None).delay()
     lose(gateway, rows, result, "deaths = 100")

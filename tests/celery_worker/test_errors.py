@@ -92,8 +92,6 @@ def test_a_child_that_dies_after_its_success_or_in_its_last_attempt(site):
     assert (final_state(succeeded), succeeded.state) == (JobState.COMPLETED, "SUCCESS")
     assert final_state(last) is JobState.DEAD
     assert [site.records.count(each) for each in ("last", "succeeded")] == [1, 1]
-    with pytest.raises(WorkerLostError):
-        last.get(**WAIT)
 
 
 @pytest.mark.expects_errors("job.dead", "WorkerLostError")

@@ -89,7 +89,7 @@ def report_lost(request: Any, reason: str) -> None:
         raise WorkerLostError(reason)
     except WorkerLostError as error:
         request.on_failure(info := ExceptionInfo(), return_ok=True)
-        if any(requeues):
+        if any(requeues) and find_state(request.task.backend, request.id) != states.SUCCESS:
             _report_failure(request, error, info)
 
 

@@ -104,8 +104,6 @@ class Delivery:
             directive = Cancel(result.reason) if result.reason else Snooze(1, "rejected by the task")
             result = results.decide_after_error(claim, directive, 0, Exponential(), max_snoozes=MAX_SNOOZES)
         elif result.outcome in FAILURES and claim.attempt >= claim.max_attempts:
-            if result.outcome is Outcome.LOST and not result.next_state.is_finished:
-                finished = finished._replace(is_reported=False)  # Celery expects another run, and has stored nothing.
             result = result._replace(next_state=JobState.DEAD)
         if self.request and not finished.is_reported:
             worker_state.task_ready(self.request)
