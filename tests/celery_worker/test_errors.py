@@ -20,6 +20,9 @@ from tests.worker_processes.processes import SHORT_LEASE
 
 pytestmark = pytest.mark.slow
 
+#: Maintenance can run while a table is missing.
+hides_a_table = pytest.mark.expects_errors("maintenance.failed", "UndefinedTable", "ProgrammingError")
+
 
 def run_sql(text, *params):
     with connection.cursor() as cursor:
@@ -63,6 +66,7 @@ def test_a_task_without_acks_late_does_not_start_after_an_earlier_claim_was_lost
     assert (final_state(result), site.records.count("requeued")) == (JobState.DEAD, 0)
 
 
+@hides_a_table
 def test_a_task_waits_while_its_revocations_cannot_be_read(site):
     result = site.send("note", "waited")
     with missing("revocation"):
@@ -138,6 +142,7 @@ def test_a_worker_without_its_sidecar_exits_although_a_thread_is_busy(site):
     assert worker.wait() == 1
 
 
+@hides_a_table
 def test_the_sidecar_of_a_killed_worker_exits_although_it_cannot_save_the_outcomes(site):
     worker = site.start(DRAIN_SECONDS=0)
     site.begin("lost", "wait_late")
@@ -150,7 +155,7 @@ def test_the_sidecar_of_a_killed_worker_exits_although_it_cannot_save_the_outcom
 
 @pytest.mark.expects_errors("celery.result_not_stored", "FileNotFoundError", "ImproperlyConfigured", "Terminated")
 def test_a_task_is_cancelled_while_the_result_backend_is_down(site):
-    worker = site.start()
+    worker = site.start(STOP_GRACE_SECONDS=120)  # Celery must report the task before it is abandoned.
     result = site.begin("cancelled")
     site.wait_until_listed(worker, "active", 1)
     away = (site.folder / "results").rename(site.folder / "away")
@@ -163,6 +168,7 @@ def test_a_task_is_cancelled_while_the_result_backend_is_down(site):
 
 
 @pytest.mark.expects_errors("celery.rate_limit_failed")
+@hides_a_table
 def test_a_worker_outlasts_commands_that_fail(app, site):
     worker = site.start("-P threads -c 1")
     broker.resize_worker(Worker.objects.get().id, 2, actor="test")
@@ -175,6 +181,7 @@ def test_a_worker_outlasts_commands_that_fail(app, site):
     assert Worker.objects.get().concurrency == 1
 
 
+@hides_a_table
 def test_a_worker_subscribes_to_commands_once_it_can(app, site):
     with missing("celery_subscription"):
         worker = site.run("worker", "-c", "1", "-n", "late@test")

@@ -5,7 +5,6 @@ from http.client import HTTPConnection
 
 import pytest
 import sentry_sdk
-from opentelemetry.instrumentation.utils import is_http_instrumentation_enabled
 
 from django_pgbroker import outbox
 from django_pgbroker.domain.destinations import read_destinations
@@ -24,10 +23,11 @@ __all__ = ["sentry", "webhook"]
 @pytest.fixture
 def instrumented(sentry, monkeypatch):
     """Record each request as Sentry does, and list whether OpenTelemetry would trace it."""
+    utils = pytest.importorskip("opentelemetry.instrumentation.utils")
     traced, putrequest = [], HTTPConnection.putrequest
 
     def record(connection, method, url, **options):
-        traced.append(is_http_instrumentation_enabled())
+        traced.append(utils.is_http_instrumentation_enabled())
         sentry_sdk.add_breadcrumb(message=url)
         putrequest(connection, method, url, **options)
 
