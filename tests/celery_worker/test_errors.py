@@ -6,7 +6,6 @@ from contextlib import contextmanager
 
 import pytest
 from celery.exceptions import WorkerLostError
-from django.db import connection
 
 import django_pgbroker as broker
 from django_pgbroker import JobState
@@ -16,17 +15,13 @@ from tests.celery_worker.test_control import REPLY
 from tests.celery_worker.workers import WAIT, final_state, processes_of, sidecar_of
 from tests.fixtures.worker_logs import KILLED_CHILD_ERRORS
 from tests.maintenance.waiting import wait_until
+from tests.row_level_security.roles import run_sql
 from tests.worker_processes.processes import SHORT_LEASE
 
 pytestmark = pytest.mark.slow
 
 #: Maintenance can run while a table is missing.
 hides_a_table = pytest.mark.expects_errors("maintenance.failed", "UndefinedTable", "ProgrammingError")
-
-
-def run_sql(text, *params):
-    with connection.cursor() as cursor:
-        cursor.execute(text, params)
 
 
 @contextmanager
@@ -46,12 +41,12 @@ def test_a_task_with_an_unreadable_message_is_retried_until_it_can_be_read(site)
     result = site.send("note", "repaired")
     change = "update pgbroker.job_payload set arguments = arguments || jsonb_build_object('envelope', %s::text)"
     envelope = Job.objects.get().payload.arguments["envelope"]
-    run_sql(change, "?")
+    run_sql(change, ["?"])
     worker = site.start()
     wait_for_log(worker, "job.failed")
     assert "repaired" not in site.records
 
-    run_sql(change, envelope)
+    run_sql(change, [envelope])
     assert (final_state(result), site.records.count("repaired")) == (JobState.COMPLETED, 1)
 
 
