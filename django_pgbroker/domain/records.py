@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from django_pgbroker.domain.names import DEFAULT_TENANT
+from django_pgbroker.domain.refusals import DatabaseRefusal
 from django_pgbroker.domain.states import JobState, Outcome, OutcomeCause
 
 
@@ -100,6 +101,7 @@ class AttemptResult(NamedTuple):
     reason: str | None = None
     is_recorded: bool = False
     cause: OutcomeCause = OutcomeCause.OTHER
+    refusal: DatabaseRefusal | None = None
 
 
 class AckReport(NamedTuple):

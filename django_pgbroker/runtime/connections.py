@@ -19,6 +19,7 @@ from django_pgbroker.runtime.pooled_gateway import PooledGateway, ProxiedGateway
 from django_pgbroker.runtime.poolers import Pooler, detect_pooler, detect_pooler_of, is_direct
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.sessions import FROZEN_SECONDS
+from django_pgbroker.store.statement import ON_PRIMARY
 
 #: A connection that is only needed for jobs is closed after this idle time. Reconnecting takes milliseconds.
 IDLE_SECONDS = 30.0
@@ -105,7 +106,7 @@ def open_connection(alias: str, role: str, **session_settings: str) -> psycopg.C
 
 def find_pooler(alias: str, connection: psycopg.Connection[Any]) -> Pooler:
     """Return what is between an open connection of an alias and its server, whatever ``TRANSACTION_POOLER`` says."""
-    return detect_pooler_of(connection, partial(_connect, connections[alias], "probe"))
+    return detect_pooler_of(connection, partial(open_probe, alias))
 
 
 def _open(alias: str, role: str, overrides: dict[str, str], *, tests_mode: bool) -> Gateway:
@@ -115,16 +116,26 @@ def _open(alias: str, role: str, overrides: dict[str, str], *, tests_mode: bool)
         if declared:
             pooler = Pooler.TRANSACTION
         elif declared is None and tests_mode:
-            pooler = detect_pooler(connection, partial(_connect, wrapper, "probe"))
+            pooler = detect_pooler(connection, partial(open_probe, alias))
         elif is_direct(connection):
             pooler = Pooler.NONE
         else:
             pooler = Pooler.UNKNOWN if declared is None else Pooler.SESSION
-        settings = _compose_settings(connection, wrapper, overrides, is_local=pooler.shares_sessions)
-        _set_up(connection, settings)
+        return make_gateway(connection, alias, pooler, overrides)
     except BaseException:
         connection.close()
         raise
+
+
+def open_probe(alias: str) -> BoundedConnection:
+    """Open a connection for the test of a pooler's mode."""
+    return _connect(connections[alias], "probe")
+
+
+def make_gateway(connection: BoundedConnection, alias: str, pooler: Pooler, overrides: dict[str, str]) -> Gateway:
+    """Set up a connection that has no session state yet."""
+    settings = _compose_settings(connection, connections[alias], overrides, is_local=pooler.shares_sessions)
+    _set_up(connection, settings)
     if pooler.shares_sessions:
         return PooledGateway(connection, settings, alias, pooler)
     connection.prepare_threshold = 0
@@ -133,7 +144,8 @@ def _open(alias: str, role: str, overrides: dict[str, str], *, tests_mode: bool)
 
 def require_primary(connection: psycopg.Connection[tuple[Any, ...]]) -> None:
     """Raise ``ReadOnlySqlTransaction`` if the server is read-only, without waiting for a write to fail."""
-    if connection.execute("show transaction_read_only", prepare=False).fetchone() == ("on",):
+    query = f"{ON_PRIMARY}select current_setting('transaction_read_only')"
+    if connection.execute(query, prepare=False).fetchone() == ("on",):
         raise psycopg.errors.ReadOnlySqlTransaction("The server is read-only.")
 
 

@@ -6,16 +6,18 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager, closing, suppress
+from typing import Any
 
+import psycopg
 from psycopg.pq import PGnotify
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import Settings
 from django_pgbroker.runtime.clocks import BackoffTimer
-from django_pgbroker.runtime.connections import require_primary
+from django_pgbroker.runtime.connections import make_gateway, open_probe, require_primary
 from django_pgbroker.runtime.pooled_gateway import pooler_of
-from django_pgbroker.runtime.poolers import Pooler
+from django_pgbroker.runtime.poolers import Pooler, detect_pooler, wait_for_server
 from django_pgbroker.runtime.shared_connection import SharedConnection
 from django_pgbroker.store.gateway import Gateway
 
@@ -68,7 +70,7 @@ class Listener(SharedConnection):
         self._is_lost = self._has_advised = False
         #: Whether the latest connection can't listen, because it shares its session.
         self.is_pooled = False
-        self._connected_at = 0.0
+        self._tested_at = 0.0
         self._borrowed_at = deque([0.0], maxlen=_BUSY_BORROWERS)
 
     def borrow(self, *, within: float | None = None) -> AbstractContextManager[Gateway]:  # type: ignore[override]
@@ -117,20 +119,34 @@ class Listener(SharedConnection):
                     self._receive(notify)
                 if not is_readable:
                     require_primary(gateway.connection)
-                if pooler_of(gateway) is Pooler.UNKNOWN and time.monotonic() > self._connected_at + _PROBE_SECONDS:
-                    self._disconnect()  # Test the pooler again.
-                    continue
                 fileno = pgconn.socket
+            if pooler_of(gateway) is Pooler.UNKNOWN and time.monotonic() > self._tested_at + _PROBE_SECONDS:
+                self._test_pooler_again()
+                continue
             if time.monotonic() - self._borrowed_at[0] < _BUSY_SECONDS:
                 self._stopped.wait(_BUSY_SECONDS)
             is_readable = self._wait(fileno)
 
+    def _test_pooler_again(self) -> None:
+        """Keep the connection, or a waiting client would take its place. Borrowers don't wait for the second one."""
+        with suppress(psycopg.Error), closing(open_probe(self.alias)) as other:
+            wait_for_server(other)
+            with super().borrow() as gateway:
+                if pooler_of(gateway) is Pooler.UNKNOWN:
+                    connection: Any = gateway.connection
+                    pooler = detect_pooler(connection, lambda: other)
+                    self._gateway = self._prepare(make_gateway(connection, self.alias, pooler, self._settings))
+        self._tested_at = time.monotonic()
+
     def _connect(self) -> Gateway:
-        gateway = super()._connect()
-        self.is_pooled, self._connected_at = pooler_of(gateway).shares_sessions, time.monotonic()
+        return self._prepare(super()._connect())
+
+    def _prepare(self, gateway: Gateway) -> Gateway:
+        self.is_pooled, self._tested_at = pooler_of(gateway).shares_sessions, time.monotonic()
         self._channels.clear()
-        # Notifications can also arrive during a statement. psycopg's own handling of those differs between versions.
-        gateway.connection.pgconn.notify_handler = self._receive
+        if not self.is_pooled:
+            # Notifications can also arrive during a statement. psycopg's handling of those differs between versions.
+            gateway.connection.pgconn.notify_handler = self._receive
         require_primary(gateway.connection)
         self._wake_thread()
         return gateway

@@ -28,6 +28,9 @@ _READS_NO_ROWS = re.compile(
     re.IGNORECASE | re.DOTALL,
 )
 
+_BEGINS = re.compile(COMMENTS + r"(?:begin|start)\b", re.IGNORECASE | re.DOTALL)
+_QUOTED = re.compile(r"""'[^']*'|"[^"]*"|(\$\w*\$).*?\1|--[^\n]*|/\*.*?\*/""", re.DOTALL)
+
 _sources: list[Source] = []
 
 
@@ -37,6 +40,10 @@ def add_source(source: Source) -> None:
 
 def reads_no_rows(text: str) -> bool:
     return bool(_READS_NO_ROWS.fullmatch(text))
+
+
+def begins_transaction(text: str) -> bool:
+    return bool(_BEGINS.match(text))
 
 
 def runs_alone(connection: psycopg.Connection[Any]) -> bool:
@@ -67,8 +74,10 @@ class _Cursor:
         if not statements:
             return execute(query, params, **options)
         is_pipelined = connection.pgconn.pipeline_status != PipelineStatus.OFF
+        # A BEGIN only gets settings if its string has more statements, so it can have these too.
+        can_combine = isinstance(query, str) and (isinstance(self, psycopg.ClientCursor) or begins_transaction(query))
         try:
-            if is_pipelined or not (isinstance(self, psycopg.ClientCursor) and isinstance(query, str)):
+            if is_pipelined or not can_combine:
                 with _running_first(connection, statements):
                     return execute(query, params, **options)
             # Statements in one string share a round trip and a transaction.
@@ -76,7 +85,7 @@ class _Cursor:
             execute((prefix if params is None else prefix.replace("%", "%%")) + query, params, **options)
         except psycopg.errors.ActiveSqlTransaction:
             # A command that refuses to run in a transaction, such as one of an extension. It has done nothing yet.
-            if not runs_alone(connection) or ";" in _read_text(connection, query).rstrip().removesuffix(";"):
+            if not runs_alone(connection) or ";" in _QUOTED.sub("", _read_text(connection, query)).rstrip("; \t\r\n"):
                 raise
             return execute(query, params, **options)
         for _ in statements:
@@ -102,9 +111,14 @@ class _Cursor:
 
 def _execute_named(execute: Callable[..., Any], query: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
     """Send the settings for server-side cursors, which ``QuerySet.iterator()`` creates without the cursor factory."""
-    if not getattr(context["cursor"], "name", None):
-        return execute(query, params, many, context)
     wrapper = context["connection"]
+    if not getattr(context["cursor"], "name", None):
+        raw = context["cursor"].connection
+        if len(wrapper.execute_wrappers) > 1 and raw.pgconn.transaction_status == TransactionStatus.IDLE:
+            # Another wrapper may begin the transaction on a cursor of its own, so show the sources that none is open.
+            with wrapper.wrap_database_errors:
+                _list_statements(raw, "")
+        return execute(query, params, many, context)
     with wrapper.wrap_database_errors, _running_first(wrapper.connection, _list_statements(wrapper.connection, query)):
         return execute(query, params, many, context)
 

@@ -5,8 +5,9 @@ Declared names are created after ``migrate`` and when a worker starts. Others ar
 
 import threading
 from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
+from functools import partial
 
 from django.db import DatabaseError, InterfaceError
 
@@ -15,13 +16,11 @@ from django_pgbroker.domain.job_spec import JobSpec
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.lifecycle import names_declared
-from django_pgbroker.store.errors import BrokerUnavailable, EnqueueConflict, find_sqlstate
-from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.names import Names, add_names, add_names_separately, find_lock_timeout, find_missing_names
+from django_pgbroker.runtime.second_connections import NoSecondConnection, call_on_second_connection
+from django_pgbroker.store.errors import BrokerUnavailable, EnqueueConflict, is_lock_timeout, is_transient
+from django_pgbroker.store.gateway import CallerGateway, separate_transaction
+from django_pgbroker.store.names import Names, add_names, add_names_in_savepoint, find_lock_timeout, find_missing_names
 from django_pgbroker.tenancy import Scoped, active_scope
-
-#: The longest wait for a second connection. A full pooler can keep clients waiting for minutes.
-TIMEOUT_SECONDS = 5.0
 
 #: The aliases whose current transaction is a dry run.
 _dry_run_aliases: ContextVar[tuple[str, ...]] = ContextVar("pgbroker_trial", default=())
@@ -51,8 +50,8 @@ def missing_names(gateway: CallerGateway, specs: Collection[JobSpec]) -> Names:
 def create_missing_names(gateway: CallerGateway, specs: Collection[JobSpec]) -> Names:
     """Create the missing queues, job types and tenants of these jobs, and return their names.
 
-    If the caller is in a transaction, a second connection is used. Otherwise, the uncommitted row would block all other
-    users of the name. Raises ``DatabaseError`` if there is no connection within five seconds, or the name stays locked.
+    If the caller is in a transaction, a second connection is used if there is one, because an uncommitted row blocks
+    all other users of the name. Raises ``DatabaseError`` if the name stays locked.
     """
     if names := missing_names(gateway, specs):
         _add(gateway, names)
@@ -116,38 +115,33 @@ def ageing_of(queue: str, settings: Settings) -> int:
 
 def _add(gateway: CallerGateway, names: Names) -> None:
     if gateway.is_in_transaction and gateway.alias not in _dry_run_aliases.get():
-        _add_in_thread(gateway.alias, names, find_lock_timeout(gateway))
+        _add_during_transaction(gateway, names)
     else:
         with gateway.all_or_nothing(read_committed=True):
             add_names(gateway, names)
 
 
-def _add_in_thread(alias: str, names: Names, lock_timeout_milliseconds: int) -> None:
-    failures: list[Exception] = []
-    scope = active_scope.get()
+def _add_during_transaction(gateway: CallerGateway, names: Names) -> None:
+    scope, connecting = active_scope.get(), separate_transaction(gateway.alias, find_lock_timeout(gateway))
 
-    def add() -> None:
-        try:
+    def start(call: Callable[[], None]) -> None:
+        def run() -> None:
             with Scoped(scope):
-                add_names_separately(alias, names, lock_timeout_milliseconds)
-        except Exception as error:
-            failures.append(error)
+                call()
 
-    thread = threading.Thread(target=add, name="pgbroker-new-names", daemon=True)
-    thread.start()
-    thread.join(TIMEOUT_SECONDS)
-    if thread.is_alive():
-        raise BrokerUnavailable(_explain(names, f"timed out after {TIMEOUT_SECONDS:.0f} seconds"))
-    if failures:
-        [failure] = failures
-        if not isinstance(failure, DatabaseError | InterfaceError):
-            raise failure
-        kind = EnqueueConflict if find_sqlstate(failure) == "55P03" else BrokerUnavailable
-        raise kind.of(failure, _explain(names, str(failure).strip())) from failure
+        threading.Thread(target=run, name="pgbroker-new-names", daemon=True).start()
+
+    try:
+        with suppress(NoSecondConnection):
+            return call_on_second_connection(connecting, partial(add_names, names=names), start)
+        add_names_in_savepoint(gateway, names)
+    except (DatabaseError, InterfaceError) as error:
+        kind = EnqueueConflict if is_lock_timeout(error) or is_transient(error) else BrokerUnavailable
+        raise kind.of(error, _explain(names, str(error).strip())) from error
 
 
 def _explain(names: Names, cause: str) -> str:
     return (
-        f"Could not register {names} on a second database connection: {cause}. To register names in advance, "
+        f"Could not register {names}: {cause}. To register names in advance, "
         "list the queue in PGBROKER['QUEUES'], define the handler in jobs.py, and run migrate."
     )

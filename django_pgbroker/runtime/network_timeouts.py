@@ -17,7 +17,7 @@ from psycopg.conninfo import make_conninfo
 
 from django_pgbroker.runtime.django_connections import drain_pool, extend_cursors, has_open_transaction
 from django_pgbroker.runtime.django_internals import connection_pools
-from django_pgbroker.store.gateway import read_results
+from django_pgbroker.store.gateway import run_directly
 
 #: These detect a lost server after 15 seconds. A query on an idle connection starts that time again, so a slot can need
 #: twice as long, and then ``connect_timeout`` to get past the lost host.
@@ -139,9 +139,7 @@ def _without_timeout(connection: psycopg.Connection[Any]) -> Iterator[None]:
     """First make a round trip that still has the timeout, because data for a lost server would hang."""
     pgconn = connection.pgconn
     if pgconn.transaction_status in _READY and pgconn.pipeline_status == pq.PipelineStatus.OFF:
-        with connection.lock:
-            pgconn.send_query(b"")
-            read_results(connection)
+        run_directly(connection, "")
     previous = _replace_timeout(connection, 0)
     try:
         yield

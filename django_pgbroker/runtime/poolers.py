@@ -13,7 +13,8 @@ from typing import Any
 import psycopg
 
 from django_pgbroker.runtime.bounded_connection import BoundedConnection
-from django_pgbroker.store.gateway import read_results
+from django_pgbroker.store.gateway import run_directly
+from django_pgbroker.store.statement import ON_PRIMARY
 
 #: In a busy pool, the same server can answer a few times by chance.
 _ROUNDS = 5
@@ -93,6 +94,12 @@ def detect_pooler(connection: BoundedConnection, connect: Callable[[], BoundedCo
     return pooler
 
 
+def wait_for_server(connection: BoundedConnection) -> None:
+    """Raise ``OperationalError`` if a full pool gives a new connection no server."""
+    connection.silence_seconds = _WAIT_SECONDS
+    read_process_id(connection)
+
+
 def _changes_server(connection: BoundedConnection, other: BoundedConnection, process_id: int) -> bool:
     """A pooler that rotates its servers changes the first ID. One that reuses the latest gives it to ``other``."""
     return any(
@@ -127,10 +134,9 @@ def _test_notification(connection: BoundedConnection, other: BoundedConnection) 
     return Pooler.UNKNOWN if late else Pooler.TRANSACTION
 
 
-def read_process_id(connection: psycopg.Connection[Any], before: str = "") -> int:
-    """Return the ID of the server process that runs the next query, which starts with the statements ``before``."""
-    connection.pgconn.send_query(f"{before}select pg_backend_pid()".encode())
-    return int(read_results(connection)[-1].get_value(0, 0) or 0)
+def read_process_id(connection: psycopg.Connection[Any], before: str = ON_PRIMARY) -> int:
+    """Return the ID of the server process that runs the next query, which starts with ``before``."""
+    return int(run_directly(connection, f"{before}select pg_backend_pid()").get_value(0, 0) or 0)
 
 
 def _identify_pool(connection: psycopg.Connection[Any]) -> tuple[str, ...]:

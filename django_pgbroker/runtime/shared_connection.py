@@ -19,7 +19,7 @@ class SharedConnection:
     def __init__(self, alias: str, role: str, timeout: str = "5s") -> None:
         self.alias = alias
         self._role = role
-        self._timeout = timeout
+        self._settings = {"statement_timeout": timeout, "lock_timeout": timeout}
         self._lock = threading.Lock()
         #: Held by an urgent borrower, so that new borrowers can't overtake it.
         self._turnstile = threading.Lock()
@@ -60,7 +60,7 @@ class SharedConnection:
             self._lock.release()
 
     def _connect(self) -> Gateway:
-        gateway = open_gateway(self.alias, self._role, statement_timeout=self._timeout, lock_timeout=self._timeout)
+        gateway = open_gateway(self.alias, self._role, **self._settings)
         self._response_timeout: float = gateway.connection.silence_seconds  # type: ignore[attr-defined]
         self._gateway = gateway
         return gateway

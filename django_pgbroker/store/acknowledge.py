@@ -7,6 +7,7 @@ from typing import Any
 
 import psycopg
 
+from django_pgbroker.domain.internal_headers import REFUSAL_HEADER
 from django_pgbroker.domain.records import AckReport, AttemptResult, ErrorRecord
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, array_of_texts
@@ -20,7 +21,8 @@ def send_acknowledge_jobs(
 ) -> psycopg.Cursor[Any]:
     """Send ``acknowledge_jobs`` without waiting. Read the result with ``read_ack_report()``."""
     results = storable_results(gateway.connection, results)
-    ids, tokens, outcomes, next_states, delays, run_microseconds, return_values, errors, reasons, _, causes = zip(
+    _send_refusals(gateway, results)
+    ids, tokens, outcomes, next_states, delays, run_microseconds, return_values, errors, reasons, _, causes, _ = zip(
         *sorted(results, key=itemgetter(0)), strict=True
     )
     return gateway.send(
@@ -42,10 +44,20 @@ def send_acknowledge_jobs(
     )
 
 
+def _send_refusals(gateway: Gateway, results: Sequence[AttemptResult]) -> None:
+    rows = [
+        (each.job_id, each.lease_token, each.refusal.header) for each in results if each.refusal and each.refusal.header
+    ]
+    if rows:
+        ids, tokens, headers = zip(*sorted(rows), strict=True)
+        claims = {"ids": array_of_integers(ids), "tokens": array_of_integers(tokens)}
+        gateway.send("set_job_headers", {**claims, "name": REFUSAL_HEADER, "headers": array_of_texts(headers)})
+
+
 def send_acknowledge_successes(gateway: Gateway, results: Sequence[AttemptResult]) -> psycopg.Cursor[Any]:
     """Acknowledge completed jobs at less cost. Retry those reported as busy with ``send_acknowledge_jobs``."""
     results = storable_results(gateway.connection, results)
-    ids, tokens, _, _, _, run_microseconds, return_values, _, reasons, _, _ = zip(
+    ids, tokens, _, _, _, run_microseconds, return_values, _, reasons, _, _, _ = zip(
         *sorted(results, key=itemgetter(0)), strict=True
     )
     return gateway.send(

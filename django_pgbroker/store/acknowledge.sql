@@ -401,3 +401,16 @@ unlogged as (
     delete from pgbroker.job_log where job_id = any (array(select id from omitted))
 )
 select set_config('pgbroker.without_history', array(select id from omitted)::text, true) is null;
+
+
+-- name: set_job_headers
+-- purpose: set one header of running jobs, just before they are acknowledged
+-- params:  ids bigint[] (sorted), tokens bigint[], headers text[] (JSON, by the same position), name text
+-- returns: nothing
+-- moves:
+-- locks:   the jobs, skipping locked ones as acknowledge_jobs does, and their payloads
+-- index:   job_running, job_payload_pkey
+update pgbroker.job_payload
+set headers = coalesce(headers, '{}')
+    || jsonb_build_object(%(name)s::text, (%(headers)s::text[])[width_bucket(job_id, %(ids)s::bigint[])]::jsonb)
+where job_id = any (array(select id from pgbroker.job where {{ is_claim_held }} order by id for update skip locked));

@@ -410,6 +410,13 @@ def read_results(connection: psycopg.Connection[Any]) -> list[PGresult]:
     return results
 
 
+def run_directly(connection: psycopg.Connection[Any], text: str) -> PGresult:
+    """Return the last result of a query string. It passes no cursor or wrapper, and starts no transaction."""
+    with connection.lock:
+        connection.pgconn.send_query(text.encode())
+        return read_results(connection)[-1]
+
+
 @cache
 def _wrap_in_savepoint(name: str) -> str:
     text = statement(name).text if name in SINGLE_INSERTS else surround(statement(name).text)

@@ -4,9 +4,12 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from django_pgbroker.store.arrays import array_of_integers, array_of_texts
-from django_pgbroker.store.gateway import CallerGateway, Gateway, autocommit, separate_transaction
+from django_pgbroker.store.gateway import CallerGateway, Gateway, autocommit
 
 LOCK_TIMEOUT_MILLISECONDS = 2000
+
+#: Without a second connection, a name stays locked until the transaction of its first user ends.
+_LONG_LOCK_TIMEOUT_MILLISECONDS = 5000
 
 
 @dataclass(frozen=True)
@@ -33,7 +36,7 @@ def find_missing_names(gateway: CallerGateway, names: Names) -> Names:
 
 
 def add_names(gateway: CallerGateway | Gateway, names: Names) -> None:
-    """Create the missing rows. Never call this in a caller's transaction: other users of the names would wait."""
+    """Create the missing rows. Other users of the names wait until the transaction ends."""
     queues = sorted(names.queues)
     gateway.execute(
         "add_names",
@@ -52,13 +55,14 @@ def find_lock_timeout(gateway: CallerGateway) -> int:
     return min(LOCK_TIMEOUT_MILLISECONDS, limit or LOCK_TIMEOUT_MILLISECONDS)
 
 
-def add_names_separately(alias: str, names: Names, lock_timeout_milliseconds: int) -> None:
-    """Create the missing rows in their own transaction, on a second connection.
-
-    The timeout limits the wait for another transaction that is creating the same name.
-    """
-    with separate_transaction(alias, lock_timeout_milliseconds) as gateway:
+def add_names_in_savepoint(gateway: CallerGateway, names: Names) -> None:
+    """Create the missing rows in the caller's transaction, which keeps its lock timeout and survives an error."""
+    with gateway.all_or_nothing():
+        [(limit,)] = gateway.fetch("read_lock_timeout")
+        milliseconds = min(_LONG_LOCK_TIMEOUT_MILLISECONDS, limit or _LONG_LOCK_TIMEOUT_MILLISECONDS)
+        gateway.run_unwrapped(f"set local lock_timeout = {milliseconds:d}")
         add_names(gateway, names)
+        gateway.run_unwrapped(f"set local lock_timeout = {limit:d}")
 
 
 def find_queue_names(gateway: CallerGateway) -> list[str]:

@@ -18,7 +18,7 @@ select
 
 
 -- name: add_names
--- purpose: create the queues, job types and tenants that do not exist yet; never inside a caller's transaction
+-- purpose: create the queues, job types and tenants that do not exist yet
 -- params:  queues text[], ageing int[] (by the same position), job_types text[], tenants text[] (each sorted by name)
 -- returns: nothing
 -- moves:

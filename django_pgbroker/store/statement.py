@@ -46,6 +46,9 @@ ENUMS: dict[str, type[IntEnum]] = {
     "scope": LimitScope,
 }
 
+#: Keeps Pgpool-II from sending a read to a standby, which lags behind and lacks the session's settings.
+ON_PRIMARY = "/*NO LOAD BALANCE*/ "
+
 _FOLDER = Path(__file__).parent
 _NUMBERS = {f"{prefix}.{member.name.lower()}": str(member.value) for prefix, enum in ENUMS.items() for member in enum}
 # Matches only a placeholder with no other inside it, so arguments are expanded before their fragment.
@@ -69,7 +72,8 @@ class Statement:
     def numbered(self) -> tuple[bytes, list[str]]:
         """The text with ``$1``-style parameters, and their names. psycopg would convert a long text on every call."""
         names = list(dict.fromkeys(_PARAMETER.findall(self.text)))
-        return (self.text % {name: f"${number}" for number, name in enumerate(names, 1)}).encode(), names
+        text = self.text % {name: f"${number}" for number, name in enumerate(names, 1)}
+        return (ON_PRIMARY + text).encode(), names
 
     @cached_property
     def positional(self) -> tuple[str, list[str]]:

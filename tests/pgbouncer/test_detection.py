@@ -4,6 +4,7 @@ import threading
 from contextlib import ExitStack, closing
 from functools import partial
 from queue import SimpleQueue
+from unittest.mock import Mock
 
 import pytest
 from django.db import connection, connections, transaction
@@ -123,6 +124,27 @@ def test_a_full_pool_is_in_doubt_until_it_has_room(start_bouncer, monkeypatch):
                 wait_until(lambda: ears.is_pooled, "it only polls")
             wait_until(lambda: not ears.is_pooled, "it listens")
             assert find_pooler() is Pooler.SESSION  # The pool is full again.
+        finally:
+            ears.stop()
+            ears.thread.join(60)
+
+
+def test_a_listener_keeps_its_place_in_a_full_pool(start_bouncer, monkeypatch):
+    bouncer = start_bouncer(1, mode="session")
+    monkeypatch.setattr(poolers, "_WAIT_SECONDS", 0.1)
+    monkeypatch.setattr(listener, "_PROBE_SECONDS", 0.1)
+    monkeypatch.setattr(listener, "open_probe", probes := Mock(wraps=listener.open_probe))
+    with routed_through(bouncer):
+        ears = listener.Listener("default", "test")
+        try:
+            ears.listen(listener.CHANNEL, lambda _: None)
+            wait_until(lambda: ears.is_pooled, "it only polls")
+            with closing(bouncer.connect()) as waiting:
+                waiting.pgconn.send_query(b"select 1")
+                probes.reset_mock()
+                wait_until(lambda: probes.call_count > 2, "it has tested the pooler again")
+                with ears.borrow() as gateway:
+                    assert gateway.fetch_one("is_installed") == (True,)
         finally:
             ears.stop()
             ears.thread.join(60)

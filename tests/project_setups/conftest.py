@@ -1,14 +1,17 @@
 """A new database for each case, because the setups install tables and triggers."""
 
 from contextlib import ExitStack, closing, nullcontext
+from functools import partial
 
 import pytest
 from django.db import connection
 
 from django_pgbroker.operations.setup.database_roles import apply_roles
 from tests.fixtures.database import run_on_server
+from tests.fixtures.server import embedded_binaries
 from tests.pgbouncer.pgbouncer import PgBouncer
 from tests.ports import reserved_port
+from tests.project_setups.pgpool import Pgpool
 from tests.project_setups.project import Project
 from tests.row_level_security.roles import Roles
 from tests.worker_processes.processes import database_of_this_run
@@ -30,7 +33,12 @@ def database(template_database, django_db_blocker):
 
 
 @pytest.fixture
-def project(setup, has_tenants, database, tmp_path):
+def start_pgpool(database, tmp_path, pytestconfig):
+    return partial(Pgpool, tmp_path, pytestconfig.getoption("--postgres-bin") or embedded_binaries())
+
+
+@pytest.fixture
+def project(setup, has_tenants, database, tmp_path, request):
     project = Project(setup, has_tenants, tmp_path)
     with ExitStack() as cleanup, closing(project):
         if setup in SETUPS_WITH_MIGRATIONS:
@@ -53,5 +61,9 @@ def project(setup, has_tenants, database, tmp_path):
                 project.bouncer = PgBouncer(tmp_path, cleanup.enter_context(reserved_port()), pool_size, mode)
             cleanup.callback(project.bouncer.kill)
             project.databases = dict.fromkeys(project.databases, project.bouncer.start().database)
+
+        if setup == "pgpool":
+            project.pgpool = request.getfixturevalue("start_pgpool")(cleanup)
+            project.databases = {role: each | project.pgpool.address for role, each in project.databases.items()}
 
         yield project

@@ -31,12 +31,12 @@ class Project:
 
     Attributes:
         databases: The ``DATABASES`` entry of the site ("operator") and of the workers ("worker").
-        bouncer: The PgBouncer that they connect through, if any.
+        bouncer, pgpool: The pooler that they connect through, if any.
     """
 
     def __init__(self, setup, has_tenants, folder):
         self.setup, self.has_tenants, self.folder = setup, has_tenants, folder
-        self.databases, self.bouncer = {}, None
+        self.databases, self.bouncer, self.pgpool = {}, None, None
         self.processes, self.workers, self.site = [], [], None
 
     def start(self, command, database, program=("-m", "django")):
@@ -81,6 +81,8 @@ class Project:
 
     def request(self, step, tenant="acme", **arguments):
         """Run a step of ``site/urls.py``. Without ``TENANCY``, the site ignores the tenant."""
+        if self.pgpool:
+            self.pgpool.wait_for_standby()
         port = int(re.search(r"^port (\d+)", self.site.output, re.MULTILINE)[1])
         with closing(HTTPConnection("127.0.0.1", port, timeout=60)) as client:
             client.request("POST", f"/{step}?tenant={tenant}" if tenant else f"/{step}", json.dumps(arguments))

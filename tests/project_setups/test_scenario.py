@@ -22,6 +22,7 @@ SETUPS = [
     "silk",
     "debug_toolbar",
     "sqlcommenter",
+    pytest.param("pgpool", marks=pytest.mark.drill),
 ]
 
 COUNT_JOBS = "from django_pgbroker.models import Job; print(f'{Job.objects.count()} jobs')"
@@ -80,7 +81,7 @@ def test_enqueue_run_fail_redrive_and_purge(project):
     assert sorted(ArchivedJob.objects.filter(state=JobState.CANCELLED).values_list("id", flat=True)) == purged
     assert_site_reads_its_jobs(project)
 
-    assert project.request("is_in_effect")
+    assert project.request("is_in_effect", None if project.pgpool else "acme")
     if project.setup == "pgbouncer_session":
         assert run_sql(HAVE_LISTENERS) == [(True,), (True,)]
     if project.setup == "pgbouncer_transaction":

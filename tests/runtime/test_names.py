@@ -8,11 +8,11 @@ import pytest
 from django.db import OperationalError, connection, transaction
 
 from django_pgbroker import EnqueueConflict, enqueue, job
-from django_pgbroker.runtime import names as runtime_names
+from django_pgbroker.runtime import second_connections
 from django_pgbroker.runtime.connections import open_connection
 from django_pgbroker.runtime.names import declare_names
-from django_pgbroker.store.errors import BrokerUnavailable
 from tests.messages import mentioning
+from tests.row_level_security.roles import run_sql
 
 
 @job("tests.new_names.work")
@@ -112,12 +112,27 @@ def test_name_locked_by_open_transaction_raises_conflict_after_timeout(other, mo
     assert isinstance(raised.value, OperationalError)
 
 
-def test_error_suggests_declaring_name_if_second_connection_fails(other, monkeypatch):
-    monkeypatch.setattr(runtime_names, "TIMEOUT_SECONDS", 0.1)
+def test_without_a_second_connection_a_name_belongs_to_the_transaction(other, monkeypatch):
+    monkeypatch.setattr(second_connections, "WAIT_SECONDS", 0.1)
 
-    with transaction.atomic():
-        with no_more_connections(), pytest.raises(BrokerUnavailable, match=mentioning("QUEUES")):
-            work.using(queue="fresh").enqueue()
+    for queue in ("kept", "undone"):
+        with transaction.atomic(), no_more_connections():
+            work.using(queue=queue).enqueue()
+            assert run_sql("show lock_timeout") == [("0",)]
+            transaction.set_rollback(queue == "undone")
+
+    assert names(other, "queue") & {"kept", "undone"} == {"kept"}
+    assert other.execute("select count(*) from pgbroker.job").fetchone() == (1,)
+
+
+def test_without_a_second_connection_a_locked_name_leaves_the_transaction_usable(other, monkeypatch):
+    monkeypatch.setattr(second_connections, "WAIT_SECONDS", 0.1)
+    monkeypatch.setattr("django_pgbroker.store.names._LONG_LOCK_TIMEOUT_MILLISECONDS", 50)
+
+    with other.transaction(force_rollback=True), transaction.atomic():
+        other.execute("insert into pgbroker.queue (name) values ('held')")
+        with no_more_connections(), pytest.raises(EnqueueConflict, match=mentioning("QUEUES")):
+            work.using(queue="held").enqueue()
         work.enqueue()
 
     assert other.execute("select count(*) from pgbroker.job").fetchone() == (1,)

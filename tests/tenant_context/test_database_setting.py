@@ -1,16 +1,23 @@
 """Every way to run a query sees the active tenant, and no later query does."""
 
-from contextlib import nullcontext, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
+from itertools import product
 
 import psycopg
 import pytest
+from django.contrib.auth.models import Group
+from django.core.signals import request_started
 from django.db import DataError, connection, connections, transaction
+from django.test.utils import CaptureQueriesContext
 from psycopg import sql
 
 from django_pgbroker import tenant
-from django_pgbroker.runtime import tenant_cursors
+from django_pgbroker.jit import without_jit
+from django_pgbroker.models import Job
+from django_pgbroker.runtime import tenant_sessions
 from tests.known_bugs.test_unsafe_names import HOSTILE
+from tests.row_level_security.roles import run_sql
 from tests.tenant_context.conftest import SETTING, read_setting
 
 pytestmark = pytest.mark.oldest
@@ -19,11 +26,19 @@ OPTIONS = {
     "default": {},
     "server binding": {"server_side_binding": True, "prepare_threshold": 0},
     "pool": {"pool": {"min_size": 1, "max_size": 1}},
+    "shared": {},
+    "shared, server binding": {"server_side_binding": True},
 }
+
+only_own_sessions = pytest.mark.parametrize(
+    "wrapper", [each for each in OPTIONS if "shared" not in each], indirect=True
+)
 
 
 @pytest.fixture(params=OPTIONS)
-def wrapper(request):
+def wrapper(request, settings):
+    if "shared" in request.param:
+        settings.PGBROKER = {**settings.PGBROKER, "TRANSACTION_POOLER": True}
     original = connections["default"]
     options = {**original.settings_dict["OPTIONS"], **OPTIONS[request.param]}
     connections["default"] = own = type(original)({**original.settings_dict, "CONN_MAX_AGE": 0, "OPTIONS": options})
@@ -149,7 +164,7 @@ def test_a_procedure_without_a_tenant_can_commit(wrapper, left_over):
 
 
 def test_an_unknown_command_that_refuses_transactions_still_works(wrapper, monkeypatch):
-    monkeypatch.setattr(tenant_cursors, "reads_no_rows", lambda text: False)
+    monkeypatch.setattr(tenant_sessions, "reads_no_rows", lambda text: False)
     assert wrapper.cursor().execute("vacuum pg_am").statusmessage == "VACUUM"
 
 
@@ -159,6 +174,7 @@ def test_statements_that_control_or_refuse_transactions_still_work(wrapper, scop
         cursor.execute("create temporary table numbers (n int)")
         cursor.execute("/* nightly */ VACUUM numbers; /*controller='cron'*/")
         cursor.execute("create index concurrently on numbers (n)")
+        cursor.execute("create index concurrently on numbers (n) where n::text not in (';', $a$;$a$); -- ;")
         cursor.execute("begin")
         cursor.execute("set transaction isolation level serializable")
         assert cursor.execute("insert into numbers values (1), (2)").rowcount == 2
@@ -170,3 +186,125 @@ def test_nothing_is_sent_without_tenancy(wrapper, settings):
     settings.PGBROKER = {}
     with tenant("acme"):
         assert read_setting() == ""
+
+
+@pytest.fixture
+def functions(wrapper):
+    """A function and a trigger that set a tenant, and a view that shows it to a query without a function call."""
+    wrapper.connection.execute(
+        f"""
+        create function pg_temp.act_as(is_local bool) returns text
+            return set_config('pgbroker.tenant', 'globex', is_local);
+        create function pg_temp.on_write() returns trigger language plpgsql
+            as 'begin perform pg_temp.act_as(false); return null; end';
+        create temporary table triggering as select 1 as n;
+        create trigger acts after update on triggering execute function pg_temp.on_write();
+        create temporary view seen as {BOTH}
+    """,
+        prepare=False,
+    )
+
+
+def read_seen():
+    return run_sql("select * from seen")[0][0]
+
+
+@contextmanager
+def sql_transaction(begin="begin"):
+    run_sql(begin)
+    yield
+    run_sql("commit")
+
+
+@contextmanager
+def begun_by_a_wrapper():
+    with transaction.atomic(), CaptureQueriesContext(connection), without_jit(connection):
+        yield
+
+
+BLOCKS = [nullcontext, transaction.atomic, raw_transaction, sql_transaction, begun_by_a_wrapper]
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "set pgbroker.tenants = '*'",
+        "select set_config('pgbroker.tenants', '*', false)",
+        "select pg_temp.act_as /* count */ (false)",
+        "select pg_temp.act_as -- count\n(false)",
+        'select * from pg_temp."act_as"(false)',
+        "do 'begin perform pg_temp.act_as(false); end'",
+        "update triggering set n = 2",
+    ],
+)
+def test_a_value_for_the_session_reaches_no_later_transaction(functions, query):
+    for setting, reading, scope in product(BLOCKS, BLOCKS, [nullcontext, partial(tenant, "acme")]):
+        assert read_seen() == ""
+        with scope(), setting():
+            run_sql(query)
+        with reading():
+            assert read_seen() == "", (setting, reading, scope)
+
+
+@pytest.mark.parametrize("block", BLOCKS)
+def test_set_without_local_is_ignored_in_its_own_transaction(functions, block):
+    with block():
+        run_sql("select now()")
+        run_sql("set pgbroker.tenants = '*'")
+        assert read_seen() == ""
+
+
+def test_a_value_from_the_login_is_ignored_after_a_reset(wrapper):
+    wrapper.close()
+    wrapper.close_pool()
+    wrapper.settings_dict["OPTIONS"]["options"] = "-c pgbroker.tenant=acme"
+    for block in BLOCKS:
+        with block():
+            assert read_setting() == ""
+            run_sql("reset all")
+            assert read_setting() == ""
+
+
+def test_a_value_that_bypassed_djangos_cursors_does_not_reach_the_next_request(wrapper, functions):
+    wrapper.close_at = None
+    read_seen()
+    psycopg.Cursor(wrapper.connection).execute("set pgbroker.tenants = '*'")
+    request_started.send(None)
+    assert read_seen() == ""
+
+
+@pytest.mark.parametrize("block", BLOCKS[1:])
+def test_a_function_can_set_the_tenant_of_a_transaction(functions, left_over, block):
+    for _ in range(2):
+        with block():
+            assert read_seen() == ""
+            run_sql("select pg_temp.act_as(true)")
+            run_sql("savepoint nested")
+            run_sql("rollback to savepoint nested")
+            assert read_seen() == "globex"
+
+
+def test_one_string_can_begin_a_transaction_and_set_its_tenant(wrapper, functions, left_over):
+    wrapper.connection.prepare_threshold = None
+    with sql_transaction("BEGIN; SET LOCAL pgbroker.tenant = 'globex'"):
+        assert read_seen() == "globex"
+    assert read_seen() == ""
+
+
+@only_own_sessions
+@pytest.mark.parametrize("block", [nullcontext, transaction.atomic])
+def test_the_projects_queries_stay_as_they_are(wrapper, block):
+    with block(), CaptureQueriesContext(wrapper) as captured:
+        Group.objects.filter(name="x").update(name="y")
+        Group.objects.count()
+        Job.objects.count()
+        assert run_sql("SELECT current_query()") == [("SELECT current_query()",)]
+    assert [each["sql"].split()[0] for each in captured] == ["UPDATE", "SELECT", "SELECT", "SELECT"]
+
+
+@only_own_sessions
+def test_reads_clear_the_session_only_once(wrapper, monkeypatch):
+    Group.objects.count()
+    monkeypatch.delattr(tenant_sessions, "read_process_id")
+    for _ in range(2):
+        assert not Group.objects.filter(id__in=[1, 2], name__iexact="x").exclude(permissions__codename="y").count()

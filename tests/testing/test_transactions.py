@@ -191,7 +191,7 @@ def test_new_names_need_no_second_connection(db, monkeypatch):
     child = job("t.child")(write)
     job("t.parent", queue="other")(lambda: child.using(queue="new", tenant="new").enqueue("child").id).enqueue()
     pause_queue("default", actor="test")
-    monkeypatch.delattr(names, "add_names_separately")
+    monkeypatch.delattr(names, "call_on_second_connection")
 
     run_jobs()
 

@@ -3,7 +3,7 @@
 import asyncio
 import threading
 from collections import Counter
-from contextlib import nullcontext
+from contextlib import ExitStack, nullcontext
 from dataclasses import replace
 from datetime import timedelta
 from queue import SimpleQueue
@@ -14,8 +14,9 @@ import psycopg
 import pytest
 from django.db import OperationalError, connection, connections, transaction
 from django.db.backends.postgresql.base import DatabaseWrapper
+from django.db.backends.signals import connection_created
 
-from django_pgbroker import Discard
+from django_pgbroker import Discard, current_job, run_jobs_now
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Execution, Job, Queue, Worker
 from django_pgbroker.runtime import notifier
@@ -24,10 +25,12 @@ from django_pgbroker.service.assembly import WorkerService
 from django_pgbroker.worker import recovery
 from django_pgbroker.worker.connection_budget import fit_connections
 from django_pgbroker.worker.handlers import hygiene, postponing
+from django_pgbroker.worker.handlers.outages import Outage
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from django_pgbroker.worker.worker import Worker as RunningWorker
 from tests.fixtures.schedules import Schedules
 from tests.maintenance.waiting import wait_until
+from tests.row_level_security.roles import run_sql
 
 pytestmark = pytest.mark.slow
 
@@ -428,25 +431,92 @@ def test_jobs_wait_while_their_login_is_refused(declare, refuse_logins, start, c
     assert "job.connection_unavailable" in caplog.text
 
 
-def test_only_the_projects_database_and_our_own_writes_are_waited_for(declare, start, refuse_logins):
+@pytest.mark.parametrize(
+    "how", ["unknown database", "own write", "enqueue", "read-only session", "closed", "receiver", "unrelated error"]
+)
+def test_a_handlers_own_failure_is_not_waited_for(declare, start, refuse_logins, how):
     successor = declare("tests.successor", queue="other")(lambda: None)
     successor.enqueue().cancel()
 
+    def receive(**_):
+        if current_job():
+            raise OperationalError
+
     @declare(max_attempts=1)
-    def run(how):
+    def run():
         if how == "unknown database":
             wrapper = connections["default"].copy()
             wrapper.settings_dict["NAME"] = "misspelled"
             wrapper.ensure_connection()
-        with transaction.atomic(), connection.cursor() as cursor:
-            cursor.execute("set transaction read only")
-            successor.enqueue() if how == "enqueue" else Queue.objects.update(is_paused=False)
+        if how == "unrelated error":
+            refuse_logins(True)
+            try:
+                connection.ensure_connection()
+            except OperationalError:
+                int("no number")
+        if how == "read-only session":
+            run_sql("set default_transaction_read_only = on")
+        with ExitStack() as cleanup:
+            if how == "receiver":
+                connection_created.connect(receive)
+                cleanup.callback(connection_created.disconnect, receive)
+            if how == "closed":
+                cleanup.callback(connection.close)
+            with transaction.atomic():
+                run_sql("set transaction read only")
+                Queue.objects.update(is_paused=False) if how == "own write" else successor.enqueue()
 
-    handles = {how: run.enqueue(how) for how in ("unknown database", "own write", "enqueue")}
+    executions = Execution.objects.filter(job_id=run.enqueue().id)
     start()
-    wait_until(lambda: Execution.objects.values("job_id").distinct().count() == 3, "each job has run")
-    outcomes = {how: Execution.objects.filter(job_id=each.id).first().outcome for how, each in handles.items()}
-    assert outcomes == {"unknown database": Outcome.FAILED, "own write": Outcome.FAILED, "enqueue": Outcome.SNOOZED}
+    wait_until(executions.exists, "the job has run")
+    assert executions.first().outcome == Outcome.FAILED
+
+
+def test_repeats_slow_down_on_any_worker_while_the_test_succeeds(declare, start, connect_as_full_role, monkeypatch):
+    monkeypatch.setattr(postponing, "_MIN_DELAY_SECONDS", 1000)
+    monkeypatch.setattr(postponing, "_MAX_REPEAT_DELAY_SECONDS", 20_000)
+    handle = declare("tests.refused", max_attempts=1)(connect_as_full_role[0]).enqueue()
+    for runs, longest in enumerate([1000, 3000, 9000, 20_000], 1):
+        running = start()
+        wait_until(lambda runs=runs: Execution.objects.count() == runs, "the job has run")
+        running.drain()
+        delay = Job.objects.get().available_at - Execution.objects.latest("finished_at").finished_at
+        assert longest / 2 - 1 <= delay.total_seconds() <= longest + 1
+        run_jobs_now(handle.id, actor="ada")
+
+
+def test_a_slot_with_a_connection_keeps_running_jobs_on_a_full_server(declare, opened, start, gate):
+    @declare(max_attempts=1)
+    def count():
+        Queue.objects.count()
+        gate.wait()
+
+    handles = [count.enqueue()]
+    start(concurrency=2)
+    gate.wait_until_arrived()
+    opened.refused = ("handler",)
+    handles += [count.enqueue() for _ in range(20)]
+    wait_until(Execution.objects.filter(outcome=Outcome.SNOOZED).exists, "the other slot is refused")
+    gate.open()
+    wait_until(lambda: sum(each.status() is JobState.COMPLETED for each in handles) > 5, "jobs complete")
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_test_that_outlasts_the_timeout_costs_no_attempt(declare, start, refuse_logins, monkeypatch, is_async):
+    async def acount():
+        await Queue.objects.acount()
+
+    count = declare("tests.count", max_attempts=1, timeout=3)(acount if is_async else Queue.objects.all().count)
+    start(concurrency=1)
+    wait_until(Worker.objects.exists, "the worker has started")
+    refuse_logins(True)
+    with monkeypatch.context() as patch:
+        patch.setattr(Outage, "test", lambda _: wait_until(lambda: False, "the job times out"))
+        handle = count.enqueue()
+        wait_until(lambda: Execution.objects.count() > 1 or handle.status().is_finished, "the test was stopped")
+    refuse_logins(False)
+    wait_until(lambda: handle.status().is_finished, "the job finishes")
+    assert handle.status() is JobState.COMPLETED
 
 
 def test_a_worker_changes_its_queues_although_the_server_has_no_other_connection(declare, opened, start, monkeypatch):

@@ -9,12 +9,15 @@ from billiard.exceptions import Terminated
 from celery import states
 from celery.exceptions import Ignore, Reject, TaskRevokedError, TimeLimitExceeded, WorkerLostError
 from celery.worker import state as worker_state
+from django.db import DEFAULT_DB_ALIAS
 
 from django_pgbroker.contrib.celery.consumer.link import Finished
 from django_pgbroker.contrib.celery.names import job_type_name
 from django_pgbroker.contrib.celery.receivers import REPORT, describe_failure
 from django_pgbroker.contrib.celery.reporting import find_state
 from django_pgbroker.domain.attempt_results import TIMED_OUT, WORKER_LOST, record_without_exception
+from django_pgbroker.domain.failures.tracebacks import quote_error
+from django_pgbroker.domain.refusals import EVERY_JOB_TYPE, DatabaseRefusal, Refused
 from django_pgbroker.domain.states import JobState, Outcome
 
 _WRAPPED = ("execute_using_pool", "terminate", "on_success", "on_failure", "on_timeout", "on_reject")
@@ -118,7 +121,7 @@ class Attempt:
     def _read_error(self, error: BaseException, traceback: str | None = None) -> Finished:
         match error:
             case Ignore():
-                return Finished.of(result=str(error) or None)
+                return vars(error).get(REPORT) or Finished.of(result=str(error) or None)
             case TimeLimitExceeded(args=[int() | float() as seconds]):
                 return self._lose(Outcome.TIMED_OUT, TIMED_OUT, f"timeout of {seconds:g}s exceeded")
             case Terminated() if self._is_revoked:
@@ -133,7 +136,13 @@ class Attempt:
                     worker_state.should_terminate and self.request.task.acks_late
                 )
                 return self._lose(Outcome.LOST, WORKER_LOST, str(error))._replace(is_reported=not is_terminated)
-        return describe_failure(error, traceback, is_requeued=self._is_requeued)
+        finished = describe_failure(error, traceback, is_requeued=self._is_requeued)
+        if isinstance(error, Reject):
+            return finished
+        # This error is from outside the task, usually from the result backend. It may have lost its frames on the way
+        # from a child process, so let a test decide.
+        refusal = finished.result.refusal or DatabaseRefusal(DEFAULT_DB_ALIAS, Refused.LOGIN, quote_error(error))
+        return finished._replace(result=finished.result._replace(refusal=refusal.including(EVERY_JOB_TYPE)))
 
     def _lose(self, outcome: Outcome, error_class: str, reason: str) -> Finished:
         """Run the task again only if Celery has put its message back."""

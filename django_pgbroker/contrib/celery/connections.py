@@ -4,9 +4,9 @@ import asyncio
 import os
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from contextvars import copy_context
 from functools import cache, partial
 from queue import Empty, SimpleQueue
@@ -14,6 +14,7 @@ from typing import Any
 
 import kombu.exceptions
 from asgiref.sync import AsyncToSync
+from celery.exceptions import SoftTimeLimitExceeded
 from django.db import Error, InterfaceError, OperationalError, connections
 from psycopg.pq import TransactionStatus
 
@@ -26,8 +27,10 @@ from django_pgbroker.runtime.django_connections import (
     transaction_status,
 )
 from django_pgbroker.runtime.interruptions import finish_interrupted_statement
-from django_pgbroker.runtime.refusals import is_write_refused
+from django_pgbroker.runtime.refusals import find_refusal, is_write_refused
+from django_pgbroker.runtime.second_connections import call_on_second_connection
 from django_pgbroker.store.errors import BrokerUnavailable, is_read_only, wrap_database_error
+from django_pgbroker.store.gateway import run_directly
 
 #: How long async code waits for the thread of its request, which may itself be waiting for the event loop.
 _BUSY_SECONDS = 1.0
@@ -39,7 +42,7 @@ _IDLE_SECONDS = 1.0
 _OUTAGE_SECONDS = 60
 _RECONNECT_SECONDS = 0.5
 
-#: ``use_database`` or ``run_in_background``.
+#: ``use_database`` or ``run_outside_transaction``.
 type Use[T] = Callable[[Callable[[], T]], T]
 
 
@@ -102,13 +105,21 @@ def _retry[T](function: Callable[[], T], use: Use[T], errors: tuple[type[Excepti
     return use(function)
 
 
+def is_unavailable(error: Exception) -> bool:
+    """Return whether an error means that the database can't be used now. A time limit can strike during a login."""
+    is_database_error = isinstance(error, OperationalError) or find_refusal(error) is not None
+    return is_database_error and not isinstance(error, SoftTimeLimitExceeded)
+
+
 def _try_write[T](function: Callable[[], T]) -> T:
     wrappers = [connections[alias] for alias in get_settings().databases]
     if any(each.connection is not None and has_open_transaction(each) for each in wrappers):
         return function()
     try:
         wrappers[0].ensure_connection()
-    except OperationalError as error:
+    except Exception as error:
+        if not is_unavailable(error):
+            raise
         raise _Refused from error
     try:
         return function()
@@ -124,16 +135,36 @@ def _try_write[T](function: Callable[[], T]) -> T:
 
 def run_in_background[T](function: Callable[[], T]) -> T:
     """Call a function in another thread, and so outside of any transaction, and wait for it."""
+    return _submit(partial(_call, function)).result()
+
+
+def run_outside_transaction[T](function: Callable[[], T], *, must_wait: bool = False) -> T:
+    """Like ``run_in_background()``, but use this thread's connections if they are open and idle.
+
+    Without ``must_wait``, raise ``NoSecondConnection`` instead of waiting long while this thread holds a connection.
+    """
+    aliases = get_settings().databases
+    held = [alias for alias in aliases if connections[alias].connection is not None]
+    if held and not (_is_in_event_loop() or any(has_open_transaction(connections[alias]) for alias in held)):
+        return _call(function)
+    if must_wait or not held:
+        return run_in_background(function)
+    return call_on_second_connection(_connecting(held), lambda _: _call(function), _submit)
+
+
+@contextmanager
+def _connecting(aliases: list[str]) -> Iterator[None]:
+    for wrapper in map(connections.__getitem__, aliases):
+        _close_if_broken(wrapper)
+        wrapper.ensure_connection()
+        run_directly(wrapper.connection, "select")  # A pooler accepts the login, and only makes a query wait.
+    yield
+
+
+def _submit[T](call: Callable[[], T]) -> Future[T]:
     future: Future[T] = Future()
-    _start_thread(os.getpid()).put((future, partial(copy_context().run, _call, function)))
-    return future.result()
-
-
-def run_outside_transaction[T](function: Callable[[], T]) -> T:
-    """Like ``run_in_background()``, but use this thread's connections if they are open and idle."""
-    wrappers = [connections[alias] for alias in get_settings().databases]
-    is_idle = all(each.connection is not None and not has_open_transaction(each) for each in wrappers)
-    return _call(function) if is_idle and not _is_in_event_loop() else run_in_background(function)
+    _start_thread(os.getpid()).put((future, partial(copy_context().run, call)))
+    return future
 
 
 def _is_in_event_loop() -> bool:
@@ -176,6 +207,10 @@ def _start_thread(_process_id: int) -> SimpleQueue[tuple[Future[Any], Callable[[
                 future.set_result(call())
             except BaseException as error:
                 future.set_exception(error)
+            for wrapper in connections.all(initialized_only=True):
+                if wrapper.settings_dict["OPTIONS"].get("pool"):  # A slot may be waiting for it.
+                    with suppress(Exception):
+                        wrapper.close()
 
     threading.Thread(target=serve, name="pgbroker-celery", daemon=True).start()
     return calls

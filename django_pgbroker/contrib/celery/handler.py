@@ -1,7 +1,7 @@
 """The job handler that runs a task through Celery's tracer, and turns the task's state into the job's outcome."""
 
-from collections.abc import Mapping
-from contextlib import nullcontext, suppress
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
 from functools import cache, partial
 from typing import Any, NoReturn
@@ -11,10 +11,16 @@ from celery import exceptions, signals, states
 from celery.app import trace
 from celery.app.task import Context
 
-from django_pgbroker.contrib.celery.connections import outlast_outage, run_in_background, use_database
+from django_pgbroker.contrib.celery.connections import (
+    is_unavailable,
+    outlast_outage,
+    run_outside_transaction,
+    use_database,
+)
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import node_name
 from django_pgbroker.contrib.celery.publishing import hold_message, publish
+from django_pgbroker.contrib.celery.receivers import examine_task_errors
 from django_pgbroker.contrib.celery.recording.redrive import send_to_broker
 from django_pgbroker.contrib.celery.reporting import describe_expected, read_context, report_lost, report_revoked
 from django_pgbroker.contrib.celery.retries import (
@@ -33,14 +39,14 @@ from django_pgbroker.domain.directives import Cancel, Retry, Snooze
 from django_pgbroker.domain.errors import PayloadTooLarge
 from django_pgbroker.domain.stops import JobStopped
 from django_pgbroker.operations.databases import list_open_transactions
-from django_pgbroker.store.errors import BrokerUnavailable
 from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.postponing import DatabaseNeeded
 
 
 def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | None:
     """Run a task. The job's result is only a text for the admin. The real result is in Celery's result backend."""
-    message = read_attempt(ctx._claim, arguments, lambda: ctx.cursor)
+    with _needing_database("could not read the task's retry"):
+        message = read_attempt(ctx._claim, arguments, lambda: ctx.cursor)
     if sent := send_to_broker(message, ctx.queue):
         return sent
     _prepare_process(task.app)
@@ -53,7 +59,7 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
         nonlocal is_saved
         if ctx._worker_id and not successors and is_next(successor):
             is_saved = save_retry(
-                ctx._claim, successor, run_in_background if list_open_transactions() else use_database
+                ctx._claim, successor, run_outside_transaction if list_open_transactions() else use_database
             )
         successors.append(successor)
         return True
@@ -94,6 +100,18 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
 @cache
 def _prepare_process(app: Any) -> None:
     trace.setup_worker_optimizations(app, node_name())
+    examine_task_errors()
+
+
+@contextmanager
+def _needing_database(problem: str) -> Iterator[None]:
+    """Let a task that hasn't started wait for the database."""
+    try:
+        yield
+    except Exception as error:
+        if is_unavailable(error):
+            raise DatabaseNeeded(5, problem) from error
+        raise
 
 
 def _receive(ctx: JobContext, task: Any, message: TaskMessage) -> Any:
@@ -103,10 +121,8 @@ def _receive(ctx: JobContext, task: Any, message: TaskMessage) -> Any:
     except Exception as error:
         task.backend.mark_as_failure(message.task_id, error)
         raise
-    try:
+    with _needing_database("could not check whether the task was revoked"):
         is_cancelled = is_revoked(message, ctx._claim)
-    except BrokerUnavailable as error:
-        raise DatabaseNeeded(5, "could not check whether the task was revoked") from error
     # The job option ``expires`` runs no code, so the result would stay PENDING and a chord would wait forever.
     is_expired = request.expires is not None and request.expires < datetime.now(UTC)
     if is_cancelled or is_expired:

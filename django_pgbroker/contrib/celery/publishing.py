@@ -11,7 +11,7 @@ from kombu.serialization import prepare_accept_content
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery import brokers
 from django_pgbroker.contrib.celery.app import get_app
-from django_pgbroker.contrib.celery.connections import outlast_refusal, run_in_background, use_database
+from django_pgbroker.contrib.celery.connections import Use, outlast_refusal, run_outside_transaction, use_database
 from django_pgbroker.contrib.celery.job_types import find_job_type, to_timeout
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import make_key, queue_name, task_tag
@@ -26,11 +26,15 @@ from django_pgbroker.operations.enqueue.pipeline import run_pipeline
 from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_options
 from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.running_job import running_claim
+from django_pgbroker.runtime.second_connections import NoSecondConnection
 
 _PICKLE = "application/x-python-serialize"
 
 #: While a job runs a task, it gets each message of ``retry()`` or ``replace()``, and returns whether it holds it.
 hold_message: ContextVar[Callable[[TaskMessage], bool] | None] = ContextVar("pgbroker_hold_message", default=None)
+
+#: While Celery's worker runs a task, such messages that got no second connection. They are sent when the task ends.
+deferred_messages: ContextVar[list[TaskMessage] | None] = ContextVar("pgbroker_deferred_messages", default=None)
 
 
 def publish(message: TaskMessage) -> None:
@@ -44,13 +48,23 @@ def publish(message: TaskMessage) -> None:
     must_outlast_task = _continues_current_task(message)
     if must_outlast_task and (hold := hold_message.get()) and hold(message):
         return
+    deferred = deferred_messages.get()
+    try:
+        _send(
+            message, partial(run_outside_transaction, must_wait=deferred is None) if must_outlast_task else use_database
+        )
+    except NoSecondConnection:
+        assert deferred is not None
+        deferred.append(message)
+
+
+def _send(message: TaskMessage, use: Use[Any]) -> None:
     if broker := brokers.find_broker(message.queue):
         message = brokers.add_origin(message)
     if broker and broker.kind == DIRECT:
         brokers.send_directly(broker, message)
     else:
         store = partial(brokers.store_in_outbox, broker, message) if broker else partial(_enqueue, message)
-        use = run_in_background if must_outlast_task else use_database
         # Keep a short outage from failing a task that has done its work, and only has to send the next step.
         if running_claim.get() or get_app().current_worker_task:
             outlast_refusal(store, use)

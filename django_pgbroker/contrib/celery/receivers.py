@@ -9,12 +9,13 @@ from contextvars import ContextVar
 from typing import Any
 
 from celery import signals
+from celery.exceptions import Ignore
 
 from django_pgbroker.contrib.celery.connections import run_outside_transaction
 from django_pgbroker.contrib.celery.consumer.link import Finished
 from django_pgbroker.contrib.celery.job_types import NO_RETRY_REASON
 from django_pgbroker.contrib.celery.messages import TaskMessage
-from django_pgbroker.contrib.celery.publishing import hold_message, publish
+from django_pgbroker.contrib.celery.publishing import deferred_messages, hold_message, publish
 from django_pgbroker.contrib.celery.reporting import describe_expected
 from django_pgbroker.contrib.celery.retries import (
     RETRIED_AS_NEW_JOB,
@@ -28,13 +29,14 @@ from django_pgbroker.domain.failures.tracebacks import TRACEBACK_LIMIT
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.runtime.refusals import apply_to_every_job_type, examine_error
 from django_pgbroker.runtime.running_job import enter_job, running_claim
 from django_pgbroker.tenancy import active_scope
 
 #: The message property with the job's claim and options. Its values are plain, in case a project serializes a request.
 JOB_PROPERTY = "pgbroker_job"
 
-#: The attribute of an ``ExceptionInfo`` that holds a ``Finished``.
+#: The attribute of an ``ExceptionInfo`` or an ``Ignore`` that holds a ``Finished``.
 REPORT = "pgbroker_report"
 
 
@@ -47,6 +49,8 @@ class _RunningTask:
         self.claim = claim and ClaimedJob._make(claim)
         self.outer_scope = active_scope.get()
         self.retry: TaskMessage | None = None
+        #: The ``ExceptionInfo`` of a task that has ended with a retry.
+        self.retry_info: Any = None
         self.has_successor = self.is_saved = False
 
     def hold(self, message: TaskMessage) -> bool:
@@ -65,6 +69,23 @@ def connect_receivers() -> None:
     signals.task_postrun.connect(_leave)
     signals.task_failure.connect(_report_failure)
     signals.task_retry.connect(_report_retry)
+    examine_task_errors()
+
+
+def examine_task_errors() -> None:
+    """Look for a database's refusal before Celery clears the frames of an error."""
+    signals.task_failure.connect(_examine)
+    signals.task_retry.connect(_examine)
+    signals.task_internal_error.connect(_examine_internal)
+
+
+def _examine_internal(exception: BaseException, **_: Any) -> None:
+    apply_to_every_job_type(exception)
+
+
+def _examine(reason: Any = None, **_: Any) -> None:
+    if isinstance(error := getattr(reason, "exc", None) or sys.exception(), BaseException):
+        examine_error(error)
 
 
 def describe_failure(error: BaseException, traceback: str | None = None, *, is_requeued: bool = False) -> Finished:
@@ -73,12 +94,14 @@ def describe_failure(error: BaseException, traceback: str | None = None, *, is_r
         return Finished.of(Outcome.SNOOZED, JobState.PENDING)
     record = record_error(error)
     record = record._replace(traceback=sanitise_text(traceback, TRACEBACK_LIMIT)) if traceback else record
-    return Finished.of(Outcome.FAILED, JobState.DEAD, error=record, reason=f"not retried: {NO_RETRY_REASON}")
+    reason = f"not retried: {NO_RETRY_REASON}"
+    return Finished.of(Outcome.FAILED, JobState.DEAD, error=record, reason=reason, refusal=examine_error(error))
 
 
 def _enter(task: Any, **_: Any) -> None:
     if _running.get() is None and task.request.properties:  # An eager task has none.
         _running.set(running := _RunningTask(task.request))
+        deferred_messages.set([])
         if running.claim:
             hold_message.set(running.hold)
             enter_job(running.claim)
@@ -89,14 +112,22 @@ def _find_running(request: Any) -> _RunningTask | None:
     return running if running and running.request is request else None
 
 
-def _leave(task: Any, **_: Any) -> None:
+def _leave(task: Any, retval: Any = None, **_: Any) -> None:
     if (running := _find_running(task.request)) is None:
         return
     _running.set(None)
     hold_message.set(None)
+    # A retry is left if the task caught the exception of retry(), or passed throw=False.
+    messages = filter(None, [running.retry, *(deferred_messages.get() or ())])
+    deferred_messages.set(None)
     try:
-        if running.retry:  # The task caught the exception of retry(), or passed throw=False.
-            publish(running.retry)
+        for message in messages:
+            publish(message)
+    except Exception as error:  # Celery believes that they were sent, and only logs the errors of receivers.
+        if carrier := running.retry_info or (isinstance(retval, Ignore) and retval):
+            vars(carrier)[REPORT] = describe_failure(error)
+            task.backend.mark_as_failure(task.request.id, error, request=task.request)
+        raise
     finally:
         if running.claim:
             running_claim.set(None)
@@ -115,10 +146,13 @@ def _report_retry(request: Any, einfo: Any = None, reason: Any = None, **_: Any)
     running = _find_running(request)
     if einfo is None:
         return
+    if running:
+        running.retry_info = einfo
     if JOB_PROPERTY not in (request.properties or {}):
         vars(einfo)[REPORT] = Finished.of(Outcome.FAILED if running else Outcome.LOST, JobState.SCHEDULED)
     elif running and running.retry:
         result = decide_after_error(running.claim, make_directive(running.retry, reason.exc), 0, Exponential())
+        result = result._replace(refusal=examine_error(reason.exc))
         vars(einfo)[REPORT], running.retry = Finished(result, retry=None if running.is_saved else running.retry), None
     elif running is None or running.has_successor:
         vars(einfo)[REPORT] = Finished.of(reason=RETRIED_AS_NEW_JOB)

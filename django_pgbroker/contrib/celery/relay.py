@@ -21,9 +21,11 @@ import psycopg
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.connections import BrokerConnectionError
+from django_pgbroker.operations.databases import list_open_transactions
 from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.runtime.listener import Background, worker_connections
 from django_pgbroker.runtime.notifier import find_idle_seconds
+from django_pgbroker.runtime.second_connections import WAIT_SECONDS
 from django_pgbroker.store import celery_messages as store
 from django_pgbroker.store.celery_messages import Broadcast, Subscription
 from django_pgbroker.store.gateway import Gateway
@@ -57,9 +59,13 @@ class Relay:
         self._close_at = math.inf
         threading.Thread(target=self._run, name="pgbroker-celery-relay", daemon=True).start()
 
-    def send(self, message: Broadcast) -> int:
-        """Send a message now, and return the number of processes that receive it."""
-        return self._call(lambda gateway: store.send_messages(gateway, [message]))
+    def send(self, message: Broadcast) -> int | None:
+        """Send a message now, and return the number of processes that receive it.
+
+        A caller with a transaction only waits briefly for the connection. The message then follows when there is one.
+        """
+        seconds = WAIT_SECONDS if list_open_transactions() else None
+        return self._call(lambda gateway: store.send_messages(gateway, [message]), seconds)
 
     def post(self, message: Broadcast) -> None:
         """Send a message soon, without waiting. If that fails, it is dropped with a warning."""
@@ -87,8 +93,11 @@ class Relay:
             self._calls.put((done := Future[None](), self._send_unsent))
             wait([done], _FLUSH_SECONDS)
 
-    def _call[T](self, function: Callable[[Gateway], T]) -> T:
+    def _call[T](self, function: Callable[[Gateway], T], seconds: float | None = None) -> T | None:
         self._calls.put((future := Future[T](), function))
+        if not wait([future], seconds).done:
+            future.add_done_callback(lambda done: self._log_failure(done.exception()))
+            return None
         try:
             return future.result()
         except psycopg.Error as error:
@@ -115,12 +124,15 @@ class Relay:
             try:
                 self._work(time.monotonic())
             except Exception as error:
-                if not self._is_failing:
-                    message = f"Celery's events and control commands are being dropped. Error: {describe_error(error)}"
-                    telemetry.warning("celery.relay_failed", message)
+                self._log_failure(error)
                 self._is_failing = self._is_notified = True
                 self._unsent.clear()
                 time.sleep(_PAUSE_AFTER_ERROR_SECONDS)
+
+    def _log_failure(self, error: BaseException | None) -> None:
+        if isinstance(error, Exception) and not self._is_failing:
+            message = f"Celery's events and control commands are being dropped. Error: {describe_error(error)}"
+            telemetry.warning("celery.relay_failed", message)
 
     @property
     def _is_listening(self) -> bool:

@@ -2,14 +2,13 @@
 
 import json
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
 
 from django.db import Error, transaction
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.contrib.celery.connections import Use
+from django_pgbroker.contrib.celery.connections import Use, is_unavailable
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import task_tag
 from django_pgbroker.contrib.celery.publishing import publish
@@ -19,6 +18,7 @@ from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.models import Execution, JobStep
 from django_pgbroker.operations.actions.jobs import discard_jobs
 from django_pgbroker.operations.queries.tags import jobs_for
+from django_pgbroker.runtime.second_connections import NoSecondConnection
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.progress import CURSOR, record_cursor
 
@@ -50,8 +50,11 @@ def is_next_attempt(claim: ClaimedJob, options: list[Any], retries: int, message
 def save_retry(claim: ClaimedJob, retry: TaskMessage, use: Use[bool]) -> bool:
     """Try to commit a retry before ``retry()`` returns, in case the process dies before the task has ended."""
     alias, cursor = get_settings().database_of_id(claim.id), json.dumps(make_cursor(claim, {}, retry))
-    with suppress(Error):
+    try:
         return use(lambda: record_cursor(CallerGateway(alias), claim.id, claim.lease_token, cursor))
+    except Exception as error:
+        if not (isinstance(error, Error | NoSecondConnection) or is_unavailable(error)):
+            raise
     return False
 
 

@@ -3,16 +3,16 @@
 import os
 import time
 from asyncio import CancelledError, sleep
-from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, nullcontext, suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from contextvars import copy_context
 from functools import partial
 from inspect import isawaitable
 from time import perf_counter
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
-from typing import Any, cast
+from typing import Any, NoReturn, cast
 
-from asgiref.sync import async_to_sync
+from asgiref.sync import async_to_sync, sync_to_async
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
@@ -22,18 +22,20 @@ from django_pgbroker.domain.attempt_results import (
     decide_after_stop,
     record_error,
 )
-from django_pgbroker.domain.directives import Directive, TransactionEnded
+from django_pgbroker.domain.directives import Directive, Retry, TransactionEnded
 from django_pgbroker.domain.errors import EncryptionKeyUnavailable
 from django_pgbroker.domain.failures.no_retry import asks_for_retry, forbid_retry, refuse_repeat
 from django_pgbroker.domain.failures.tracebacks import walk_leaves
 from django_pgbroker.domain.names import is_delivery
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.redaction import active_secrets
+from django_pgbroker.domain.refusals import DatabaseRefusal
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.registry import JobType, choose_retry_policy, registry
 from django_pgbroker.runtime.payloads import has_secrets, load_arguments
 from django_pgbroker.runtime.redaction import redacting
+from django_pgbroker.runtime.refusals import examine_error
 from django_pgbroker.runtime.running_job import enter_job
 from django_pgbroker.runtime.session_limits import find_exceeded, limit_sessions
 from django_pgbroker.runtime.tracing import find_tracer
@@ -118,7 +120,7 @@ class Executor:
         self._chain = load_chain()
         self._tracer = find_tracer()
         self._key_waits = KeyWaits()
-        self._connection_waits = ConnectionWaits()
+        self.connection_waits = ConnectionWaits()
         self._arguments = ArgumentLoader(directory, _load_arguments)
         #: The fencing tokens of the jobs whose arguments have just failed to load, so that no handler has started.
         self._unstarted: set[int] = set()
@@ -179,7 +181,7 @@ class Executor:
             forbid_retry(result, job_type) if result.outcome is Outcome.INTERRUPTED else result
             for result in builder.build(jobs, raised)
         ]
-        if raised is not None and (seconds := pause_seconds(results[-1])):
+        if seconds := max(map(pause_seconds, results), default=0):
             time.sleep(seconds)
         return results
 
@@ -191,12 +193,31 @@ class Executor:
     def _load(self, job_type: JobType, claim: ClaimedJob) -> dict[str, Any]:
         """Return the handler's arguments, or raise ``NotStarted`` if the job must not start."""
         self._refuse_repeat(job_type, claim)
+        if not job_type.is_atomic:
+            self._require_databases(claim)
         try:
-            self._connection_waits.require_login()
             return self._arguments.load(job_type, claim)
         except Exception:
             self._unstarted.add(claim.lease_token)
             raise
+
+    def _require_databases(self, claim: ClaimedJob) -> None:
+        if doubts := self.connection_waits.list_doubts(claim):
+            with self._waiting_if_stopped(claim, doubts[0]):
+                if refusal := self.connection_waits.test(claim, doubts):
+                    self._wait(claim, refusal)
+
+    @contextmanager
+    def _waiting_if_stopped(self, claim: ClaimedJob, doubt: DatabaseRefusal) -> Iterator[None]:
+        """A test can outlast the job's timeout, which must not cost an attempt."""
+        try:
+            yield
+        except (JobStopped, CancelledError):
+            self._wait(claim, self.connection_waits.note(claim, doubt))
+
+    def _wait(self, claim: ClaimedJob, refusal: DatabaseRefusal) -> NoReturn:
+        about = self._directory.identify(claim)
+        raise NotStarted(self.connection_waits.postpone(about, claim, refusal, has_started=False))
 
     def _refuse_repeat(self, job_type: JobType, claim: ClaimedJob) -> None:
         if refusal := refuse_repeat(claim, job_type):
@@ -260,8 +281,7 @@ class Executor:
         make_result = partial(self._result_of_value, job_type, claim, started)
         try:
             region.enter()
-            if may_have_old_limit_keys(job_type, claim):
-                copy_context().run(self._load_before_transaction, job_type, claim)
+            copy_context().run(self._prepare_transaction, job_type, claim)
             # Outside the transaction, whose commit would keep the limits for the next job.
             with _limit_sessions(job_type):
                 result = copy_context().run(run_atomic, claim, self._directory, call, make_result)
@@ -277,10 +297,11 @@ class Executor:
             )
         return result
 
-    def _load_before_transaction(self, job_type: JobType, claim: ClaimedJob) -> None:
-        """Load the arguments early, because the job's transaction would roll back any new limit keys."""
+    def _prepare_transaction(self, job_type: JobType, claim: ClaimedJob) -> None:
         enter_job(claim)
-        self._arguments.load(job_type, claim)
+        self._require_databases(claim)
+        if may_have_old_limit_keys(job_type, claim):  # The job's transaction would roll back any new limit keys.
+            self._arguments.load(job_type, claim)
 
     def _result_of_value(self, job_type: JobType, claim: ClaimedJob, started: float, value: Any) -> AttemptResult:
         if not job_type.store_result:
@@ -340,7 +361,8 @@ class Executor:
     def _result_of_error(
         self, job_type: JobType, claim: ClaimedJob, error: BaseException, run_microseconds: int
     ) -> AttemptResult:
-        may_repeat = claim.lease_token in self._unstarted or not (job_type.at_most_once or job_type.no_retry_reason)
+        has_started = claim.lease_token not in self._unstarted and type(error) is not DatabaseNeeded
+        may_repeat = not has_started or not (job_type.at_most_once or job_type.no_retry_reason)
         self._unstarted.discard(claim.lease_token)
         try:
             clean_up_connections(error, closes_all=self._is_forced(claim))
@@ -348,14 +370,18 @@ class Executor:
                 return error.result
             if type(error) is KeyMissing:
                 return self._key_waits.postpone(self._directory.identify(claim), claim, str(error))
+            may_repeat = may_repeat or asks_for_retry(error, job_type.error_rules)
             cause = (error.__cause__ or error) if type(error) is DatabaseNeeded else error
-            may_repeat = may_repeat or cause is not error or asks_for_retry(error, job_type.error_rules)
-            if may_repeat and (
-                postponed := self._connection_waits.postpone(self._directory.identify(claim), claim, cause)
-            ):
-                return postponed
-            self._connection_waits.note(error)
-            result = self._classify_error(job_type, claim, error, run_microseconds)
+            # A Celery task's retry stands, but the next tasks needn't use theirs up.
+            is_retried_task = type(error) is Retry and job_type.no_retry_reason
+            if refusal := examine_error((error.__cause__ or error) if is_retried_task else cause):
+                refusal = self.connection_waits.note(claim, refusal)
+                if may_repeat and all(
+                    type(each) is not JobStopped and examine_error(each) for each in walk_leaves(cause)
+                ):
+                    about = self._directory.identify(claim)
+                    return self.connection_waits.postpone(about, claim, refusal, has_started=has_started)
+            result = self._classify_error(job_type, claim, error, run_microseconds)._replace(refusal=refusal)
         except BaseException as broken:
             error = broken
             result = AttemptResult(
@@ -526,6 +552,9 @@ class AsyncExecutor(Executor):
 
     async def _aload(self, job_type: JobType, claim: ClaimedJob) -> dict[str, Any]:
         self._refuse_repeat(job_type, claim)
+        if doubts := self.connection_waits.list_doubts(claim):
+            with self._waiting_if_stopped(claim, doubts[0]):
+                await sync_to_async(self._require_databases)(claim)
         try:
             return await self._arguments.aload(job_type, claim)
         except Exception:

@@ -32,6 +32,7 @@ from django_pgbroker.runtime.django_connections import (
 )
 from django_pgbroker.runtime.django_internals import commit_callbacks
 from django_pgbroker.runtime.interruptions import cancel_statement, finish_interrupted_statement
+from django_pgbroker.runtime.refusals import examine_error
 
 
 class OpenTransaction(Exception):
@@ -52,6 +53,8 @@ def clean_up_connections(error: BaseException | None = None, *, closes_all: bool
     from a standby, its PostgreSQL connections are discarded too. The query log that ``DEBUG`` keeps is reset.
     """
     left_open = []
+    if error is not None:
+        examine_error(error)
     leave_standby(error)
     for wrapper in connections.all(initialized_only=True):
         leave_tenant_schema(wrapper)

@@ -1,5 +1,6 @@
 """Postpone a job, without counting an attempt, if its encryption key is missing or the database refuses it."""
 
+import json
 import math
 import random
 import time
@@ -10,21 +11,29 @@ from django.db import connections
 from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import REASON_LIMIT
 from django_pgbroker.domain.directives import Snooze
-from django_pgbroker.domain.failures.tracebacks import walk_leaves
+from django_pgbroker.domain.internal_headers import REFUSAL_HEADER
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
+from django_pgbroker.domain.refusals import DatabaseRefusal, Refused
 from django_pgbroker.domain.sensitive import WAITING_FOR_KEY
 from django_pgbroker.domain.states import WAITING_FOR_CONNECTION, JobState, Outcome, OutcomeCause
-from django_pgbroker.runtime.connections import is_out_of_connections
-from django_pgbroker.runtime.refusals import find_refusal, find_refused_alias
+from django_pgbroker.runtime.refusals import identify_type, try_again
+from django_pgbroker.worker.handlers.outages import Outage, Outages
 
 #: How long the job keeps its slot. Otherwise the slots without a connection would take most jobs, and fail them fast.
 _PAUSE_SECONDS = 1.0
 
-#: The delay grows with the length of the shortage, within this range.
+#: The same for a job that hasn't started during an outage. It is short, because other job types wait behind these.
+_SHORT_PAUSE_SECONDS = 0.05
+
+#: The delay grows slowly while a job only waits, and quickly while its handler keeps being repeated.
 _MIN_DELAY_SECONDS = 1.0
-_MAX_DELAY_SECONDS = 60.0
+_WAIT_FACTOR, _MAX_DELAY_SECONDS = 1.2, 60.0
+_REPEAT_FACTOR, _MAX_REPEAT_DELAY_SECONDS = 3.0, 300.0
+
+#: Both delays have reached their maximum by then.
+_MAX_COUNT = 50
 
 _KEY_DELAY_SECONDS = (30, 60)
 _LOG_INTERVAL_SECONDS = 60.0
@@ -57,47 +66,100 @@ class KeyWaits:
 
 
 class ConnectionWaits:
-    """Postpone the jobs that the database has refused, and log the cause at most once a minute."""
+    """Postpone the jobs that a database has refused or would refuse, and log ``event`` at most once a minute."""
 
-    def __init__(self) -> None:
-        self._first_at = self._last_at = self._logged_at = -math.inf
-        self._refused_alias: str | None = None
+    def __init__(self, event: str = "job.connection_unavailable") -> None:
+        self.outages = Outages()
+        self._event = event
+        self._logged_at = -math.inf
 
-    def note(self, error: BaseException) -> None:
-        """Remember a refused login that failed a job which can't be repeated."""
-        if (refusal := find_refusal(error)) is not None and (alias := find_refused_alias(refusal)):
-            self._refused_alias = alias
+    def note(self, claim: ClaimedJob, refusal: DatabaseRefusal) -> DatabaseRefusal:
+        """Keep the next jobs of this type from starting until the database works."""
+        self.outages.add(refusal := refusal.including(identify_type(claim)))
+        return refusal
 
-    def require_login(self) -> None:
-        """Raise while that login is still refused, so that the next such job doesn't start only to fail."""
-        if alias := self._refused_alias:
-            connections[alias].ensure_connection()
-            self._refused_alias = None
+    def list_outages(self, claim: ClaimedJob) -> list[Outage]:
+        """Return the outages of the databases that this job or its type has needed."""
+        if not (outages := self.outages.list_current()):
+            return outages
+        earlier, _, _ = _read_header(claim)
+        return [
+            each
+            for each in outages
+            if each.refusal.applies_to(identify_type(claim)) or (earlier and earlier.key == each.refusal.key)
+        ]
 
-    def postpone(self, about: JobIdentity, claim: ClaimedJob, error: BaseException) -> AttemptResult | None:
-        """Return the job's outcome, or ``None`` if the error has another cause."""
-        refusals = [find_refusal(each) for each in walk_leaves(error)]
-        if (refusal := refusals[0]) is None or any(each is None for each in refusals):
-            return None
-        now, problem = time.monotonic(), str(refusal).strip()
-        if now - self._last_at > 2 * _MAX_DELAY_SECONDS:
-            self._first_at = now
-        self._last_at = now
-        if now - self._logged_at >= _LOG_INTERVAL_SECONDS:
-            self._logged_at = now
-            with suppress(Exception):
-                message = (
-                    "Jobs are waiting for database connections. Raise the limit, or give workers and web servers fewer "
-                    "threads."
-                    if is_out_of_connections(refusal)
-                    else "Jobs are waiting because the database refuses a login or a write. If its password has "
-                    "changed, restart the worker with the new one."
-                )
-                message += f" Error: {problem}"
-                telemetry.warning("job.connection_unavailable", message, about=about)
-        delay = min(max((now - self._first_at) / 4, _MIN_DELAY_SECONDS), _MAX_DELAY_SECONDS)
+    def list_doubts(self, claim: ClaimedJob) -> list[DatabaseRefusal]:
+        """Return the refusals to rule out before the job starts, including one that it met on another worker."""
+        doubts = [each.refusal for each in self.list_outages(claim)]
+        earlier, _, _ = _read_header(claim)
+        return [*doubts, earlier] if earlier and all(each.key != earlier.key for each in doubts) else doubts
+
+    def test(self, claim: ClaimedJob, doubts: list[DatabaseRefusal]) -> DatabaseRefusal | None:
+        """Return why the job must not start in this thread. Otherwise its handler finds the connections open."""
+        _, runs, _ = _read_header(claim)
+        outages = {each.refusal.key: each for each in self.list_outages(claim)}
+        for doubt in doubts:
+            assert doubt.alias is not None
+            # An open connection still works, but a handler that was refused a login may need another.
+            is_enough = doubt.refused is Refused.ANOTHER_CONNECTION or (doubt.refused is Refused.LOGIN and not runs)
+            if is_enough and connections[doubt.alias].connection is not None:
+                continue
+            if (outage := outages.get(doubt.key)) and not outage.test():
+                return outage.refusal
+            if refusal := try_again(doubt):
+                return self.note(claim, refusal)
+        return None
+
+    def postpone(
+        self, about: JobIdentity, claim: ClaimedJob, refusal: DatabaseRefusal, *, has_started: bool
+    ) -> AttemptResult:
+        """Return the job's outcome. Its run time is the pause, so that the worker doesn't prefetch many such jobs."""
+        self._log(about, refusal)
+        _, runs, waits = _read_header(claim)
+        delay = min(_MIN_DELAY_SECONDS * _WAIT_FACTOR**waits, _MAX_DELAY_SECONDS)
+        if has_started:
+            delay = max(delay, min(_MIN_DELAY_SECONDS * _REPEAT_FACTOR**runs, _MAX_REPEAT_DELAY_SECONDS))
         delay *= random.uniform(0.5, 1)  # noqa: S311 - jitter, not a secret
-        return _postpone(claim, delay, OutcomeCause.NO_CONNECTION, WAITING_FOR_CONNECTION + problem)
+        pause = _PAUSE_SECONDS if has_started or refusal.refused is Refused.ANOTHER_CONNECTION else _SHORT_PAUSE_SECONDS
+        header = {
+            "attempt": _identify_attempt(claim), "alias": refusal.alias, "refused": refusal.refused,
+            "runs": runs + has_started, "waits": waits + 1,
+        }  # fmt: skip
+        result = _postpone(claim, delay, OutcomeCause.NO_CONNECTION, WAITING_FOR_CONNECTION + refusal.problem)
+        refusal = refusal._replace(has_started=has_started, header=json.dumps(header))
+        return result._replace(run_microseconds=int(pause * 1_000_000), refusal=refusal)
+
+    def _log(self, about: JobIdentity, refusal: DatabaseRefusal) -> None:
+        if (now := time.monotonic()) - self._logged_at < _LOG_INTERVAL_SECONDS:
+            return
+        self._logged_at = now
+        message = (
+            "Jobs are waiting for database connections. Raise the limit, or give workers and web servers fewer threads."
+            if refusal.refused is Refused.ANOTHER_CONNECTION
+            else "Jobs are waiting because the database refuses a login or a write. If its password has changed, "
+            "restart the worker with the new one."
+        )
+        with suppress(Exception):
+            telemetry.warning(self._event, f"{message} Error: {refusal.problem}", about=about, alias=refusal.alias)
+
+
+def _identify_attempt(claim: ClaimedJob) -> list[int]:
+    """The header stays on the job, but doesn't apply to its later attempts or its clones."""
+    return [claim.id, claim.attempt, claim.snoozes]
+
+
+def _read_header(claim: ClaimedJob) -> tuple[DatabaseRefusal | None, int, int]:
+    """Return the attempt's latest refusal if it can be tested, and how often the attempt has run and waited."""
+    if claim.headers and REFUSAL_HEADER in claim.headers:
+        with suppress(LookupError, TypeError, ValueError):
+            header = json.loads(claim.headers)[REFUSAL_HEADER]
+            if header["attempt"] == _identify_attempt(claim):
+                alias, refused = header["alias"], Refused(header["refused"])
+                refusal = DatabaseRefusal(alias, refused, f"The database {alias!r} is still unavailable.")
+                runs, waits = min(header["runs"], _MAX_COUNT), min(header["waits"], _MAX_COUNT)
+                return refusal if alias in connections else None, runs, waits
+    return None, 0, 0
 
 
 def _postpone(claim: ClaimedJob, delay: float, cause: OutcomeCause, reason: str) -> AttemptResult:
@@ -109,4 +171,4 @@ def _postpone(claim: ClaimedJob, delay: float, cause: OutcomeCause, reason: str)
 
 def pause_seconds(result: AttemptResult) -> float:
     """Return how long a slot waits before it delivers this outcome."""
-    return _PAUSE_SECONDS if result.cause is OutcomeCause.NO_CONNECTION else 0.0
+    return result.run_microseconds / 1_000_000 if result.cause is OutcomeCause.NO_CONNECTION else 0.0

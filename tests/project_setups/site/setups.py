@@ -71,6 +71,7 @@ def _has_trigger():
 _PROBES = {
     "pgbouncer_transaction": _is_behind_pooler,
     "pgbouncer_session": _is_behind_pooler,
+    "pgpool": lambda: select("select current_setting('transaction_read_only')") == "on",
     "pool": lambda: connection.pool.get_stats()["requests_num"] > 1,
     "server_side_binding": lambda: "$1" in select("select current_query(), %s", 1),
     "pghistory": _has_history,

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
 import psycopg
-from django.db import OperationalError
+from django.db import connections
 
 from django_pgbroker import telemetry
 from django_pgbroker.contrib.celery.consumer.link import (
@@ -31,12 +31,12 @@ from django_pgbroker.contrib.celery.retries import make_cursor, read_attempt
 from django_pgbroker.contrib.celery.revocations import is_revoked
 from django_pgbroker.domain.attempt_results import decide_after_child_death, decide_after_error, release
 from django_pgbroker.domain.executor_kinds import ExecutorKind
-from django_pgbroker.domain.failures.classification import name_class
 from django_pgbroker.domain.failures.no_retry import forbid_retry, refuse_repeat
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
+from django_pgbroker.domain.refusals import DatabaseRefusal, Refused
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.domain.stops import Stop, StopKind
-from django_pgbroker.runtime.connections import describe_error, is_out_of_connections, open_stateless_gateway
+from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.runtime.payloads import load_arguments
 from django_pgbroker.store.errors import BrokerUnavailable
 from django_pgbroker.store.leases import record_starts
@@ -44,6 +44,7 @@ from django_pgbroker.store.progress import CURSOR, find_steps, record_step
 from django_pgbroker.tenancy import Scoped, scope_of_job
 from django_pgbroker.worker.handlers.events import log_outcome
 from django_pgbroker.worker.handlers.link import JobLink
+from django_pgbroker.worker.handlers.postponing import ConnectionWaits, pause_seconds
 from django_pgbroker.worker.pools.base import Running, pop_all
 from django_pgbroker.worker.session import Session
 from django_pgbroker.worker.state import WorkerState
@@ -104,8 +105,9 @@ class CeleryPool:
         self._succeeded: list[ClaimedJob] = []
         self._borrow = session.connections.borrow
         self._report_at = self._offers_expire_at = 0.0
-        #: Whether a task has failed with what may be a refused login. The next tasks wait until a login succeeds.
-        self._is_login_in_doubt = False
+        self._connection_waits = ConnectionWaits("celery.delivery_failed")
+        #: The outcomes of postponed tasks, each with the time until which it keeps a slot.
+        self._postponed: deque[tuple[float, AttemptResult]] = deque()
         self._is_failing = self._is_closed = self._has_worker_exited = False
 
     # -------------------------------------------------------------------------------------------- the Pool interface
@@ -155,10 +157,13 @@ class CeleryPool:
         wait_seconds, check_at = _CHECK_SECONDS, 0.0
         while not self._is_closed:
             try:
-                self._listen(min(wait_seconds, _COLLECT_SECONDS) if self._results or self._offered else wait_seconds)
+                is_expecting = self._results or self._offered or self._postponed
+                self._listen(min(wait_seconds, _COLLECT_SECONDS) if is_expecting else wait_seconds)
                 if (now := time.monotonic()) >= check_at:
                     self._check()
                     check_at = now + _CHECK_SECONDS
+                while self._postponed and self._postponed[0][0] <= now:
+                    self._results.append(self._postponed.popleft()[1])
                 self._save_retries()
                 wait_seconds = _CHECK_SECONDS if self._fill_slots() else _BUSY_SECONDS
                 self._offer()
@@ -239,8 +244,6 @@ class CeleryPool:
         if not claims:
             return True
         try:
-            if self._is_login_in_doubt:
-                self._test_login()
             loaded = [each for claim in claims.copy() if (each := self._load(claim, claims))]
             prefetched = [claim for claim in claims if not claim.has_begun]
             if prefetched and (self._succeeded or any(map(self._is_at_most_once, prefetched))):
@@ -257,19 +260,11 @@ class CeleryPool:
             self._backlog.extendleft(reversed(refused))
         return not refused
 
-    def _test_login(self) -> None:
-        try:
-            open_stateless_gateway(self._options.database, "probe").connection.close()
-        except psycopg.OperationalError as error:
-            if not is_out_of_connections(error):  # The next task may have a connection, or need none.
-                raise
-        self._is_login_in_doubt = False
-
     def _offer(self) -> None:
         """Save each slot the wait for this thread between two short tasks."""
         if self._offered and time.monotonic() > self._offers_expire_at:
             self._link.send(None)  # Any message makes the worker decline the expired offers.
-        if not self._short_successes or self._succeeded or self._is_login_in_doubt:
+        if not self._short_successes or self._succeeded:
             return
         if any(self._must_report_promptly(each.claim) for each in self.running()):  # Offers delay all reports.
             return
@@ -286,7 +281,7 @@ class CeleryPool:
 
     def _take_claims(self, limit: int, *, is_offer: bool = False) -> list[ClaimedJob]:
         claims: list[ClaimedJob] = []
-        while self._backlog and len(claims) + len(self._delivered) + len(self._offered) < limit:
+        while self._backlog and len(claims) + len(self._delivered) + len(self._offered) + len(self._postponed) < limit:
             try:
                 claim = self._backlog.popleft()
             except IndexError:
@@ -296,9 +291,22 @@ class CeleryPool:
                 break
             if self._has_worker_exited or not self._may_begin(claim) or self._job_link.find_stop(claim.lease_token):
                 self._results.append(release(claim))
+            elif refusal := self._find_refusal(claim):
+                about = self._directory.identify(claim)
+                result = self._connection_waits.postpone(about, claim, refusal, has_started=False)
+                self._postponed.append((time.monotonic() + pause_seconds(result), result))
             else:
                 claims.append(claim)
         return claims
+
+    def _find_refusal(self, claim: ClaimedJob) -> DatabaseRefusal | None:
+        for outage in self._connection_waits.list_outages(claim):
+            database = connections.settings[outage.refusal.alias or ""]
+            # Children that keep their connections may be what fills the server, and can still run the task.
+            keeps_connections = database["CONN_MAX_AGE"] != 0 or database["OPTIONS"].get("pool")
+            if not (keeps_connections and outage.refusal.refused is Refused.ANOTHER_CONNECTION) and not outage.test():
+                return outage.refusal
+        return None
 
     def _load(self, claim: ClaimedJob, claims: list[ClaimedJob]) -> Deliver | None:
         """Return a job's task. If it must not start, finish it and remove it from ``claims``."""
@@ -360,8 +368,8 @@ class CeleryPool:
                 already_reported.append(claim.id)
             # Celery has logged the error, and a second one would reach the project's error tracker too.
             log_outcome(self._directory.identify(claim), claim, result, is_muted=finished.is_reported)
-        if result.error and result.error.error_class == name_class(OperationalError):
-            self._is_login_in_doubt = True
+        if result.refusal:
+            self._connection_waits.note(claim, result.refusal)
         if finished.retry:
             self._job_link.mark_has_steps(claim.id, claim.lease_token)
             self._retries.append((claim, json.dumps(make_cursor(claim, {}, finished.retry)), result))

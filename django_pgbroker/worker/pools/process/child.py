@@ -278,7 +278,7 @@ class Child:
             self._link.flush()
             self._send(pack_result(result))
             self._page.end()
-            ran += 1
+            ran += result.refusal is None or result.refusal.has_started  # Stay for the result of a slow test.
             if ran == config.max_jobs or self._executor.is_out_of_memory:
                 self._is_exiting = True
                 self._send(pack(Frame.RETIRED))
@@ -361,6 +361,9 @@ class Child:
                 self._directory.queues = unpack_object(content)
             case Frame.MUTED:
                 self._muted = unpack_object(content)
+            case Frame.REFUSALS:
+                for refusal in unpack_object(content):
+                    self._executor.connection_waits.outages.add(refusal)
             case Frame.CLAIMS:
                 self._directory.worker_id = self._page.worker_id
                 self._waiting.extend(unpack_claims(content))

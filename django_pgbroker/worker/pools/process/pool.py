@@ -14,10 +14,12 @@ from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.failures.no_retry import forbid_retry
 from django_pgbroker.domain.job_logs import LogLine
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
-from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.refusals import DatabaseRefusal
+from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.registry import choose_retry_policy
 from django_pgbroker.runtime.declarations import deaths_before_quarantine
+from django_pgbroker.runtime.refusals import identify_type
 from django_pgbroker.runtime.tracing import find_tracer
 from django_pgbroker.worker.handlers.events import log_outcome
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink
@@ -88,6 +90,7 @@ class ProcessPool:
         self._deliver = deliver
         self._add_log_line = add_log_line
         self._list_muted = list_muted
+        self._refusals: tuple[DatabaseRefusal, ...] = ()
         self._backlog: deque[ClaimedJob] = deque()
         self._spawner = ProcessSpawner(capacity, config, self._register, on_missing)
         self._children = self._spawner.children
@@ -269,8 +272,18 @@ class ProcessPool:
         seconds = max(result.run_microseconds / 1_000_000, _MIN_SECONDS)
         self._handler_seconds += _SMOOTHING * (seconds - self._handler_seconds)
         self._stop_watching_heartbeat(token)
-        if child.held.pop(token, None) is not None:
+        if (claim := child.held.pop(token, None)) is not None:
+            if result.refusal or self._refusals:
+                self._update_refusals(claim, result)
             self._deliver(result)
+
+    def _update_refusals(self, claim: ClaimedJob, result: AttemptResult) -> None:
+        """Keep a refusal for the other children, until a job that needs its database has run."""
+        if refusal := result.refusal:
+            if not any(each.key == refusal.key and each.job_types >= refusal.job_types for each in self._refusals):
+                self._refusals += (refusal,)
+        elif result.outcome is not Outcome.RELEASED:
+            self._refusals = tuple(each for each in self._refusals if not each.applies_to(identify_type(claim)))
 
     def _take_recalled(self, child: ChildProcess, purpose: bytes, tokens: list[int]) -> None:
         child.is_recalled = False
@@ -301,6 +314,7 @@ class ProcessPool:
             if claims := self._take_claims(min(depth - len(child.held), share)):
                 child.page.set_worker_id(self._directory.worker_id)
                 child.set_muted(self._list_muted())
+                child.set_refusals(self._refusals)
                 child.give(claims, self._directory.queues)
 
     def _take_claims(self, count: int) -> list[ClaimedJob]:

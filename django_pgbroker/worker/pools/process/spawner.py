@@ -19,6 +19,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.conf import Settings
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import ClaimedJob
+from django_pgbroker.domain.refusals import DatabaseRefusal
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.worker.handlers.debugger import subprocess_stdin
@@ -84,6 +85,7 @@ class ChildProcess:
         self.missing: Mapping[int, str] = {}
         self._queue_count = 0
         self._muted: frozenset[int] = frozenset()
+        self._refusals: tuple[DatabaseRefusal, ...] = ()
         self._frames = FrameReader()
         self._outgoing = bytearray(pack_object(Frame.CONFIG, config))
         self._send_lock = threading.Lock()
@@ -130,6 +132,12 @@ class ChildProcess:
         if fingerprints != self._muted:
             self._muted = fingerprints
             self.flush(pack_object(Frame.MUTED, fingerprints))
+
+    def set_refusals(self, refusals: tuple[DatabaseRefusal, ...]) -> None:
+        """Send the refusals that children have met, if there are new ones."""
+        if added := [each for each in refusals if each not in self._refusals]:
+            self.flush(pack_object(Frame.REFUSALS, added))
+        self._refusals = refusals
 
     def recall(self, purpose: bytes) -> None:
         """Ask for the claims that have not started. The reply echoes ``purpose``."""

@@ -1,0 +1,66 @@
+"""Remember which databases refuse which job types, until a test succeeds."""
+
+import threading
+import time
+from contextlib import suppress
+
+from django.db import connections
+
+from django_pgbroker.domain.refusals import DatabaseRefusal
+from django_pgbroker.runtime.refusals import try_again
+
+#: Jobs only wait this long after a test has begun. A login can hang for minutes, and other jobs need their slots.
+_WAIT_SECONDS = 0.5
+
+#: The time between a failed test and the next.
+_RETEST_SECONDS = 1.0
+
+
+class Outage:
+    """One refusal and its test, which all threads share."""
+
+    def __init__(self, refusal: DatabaseRefusal) -> None:
+        self.refusal = refusal
+        self.is_over = False
+        self._starting = threading.Lock()
+        self._thread: threading.Thread | None = None
+        self._wait_until = self._retest_at = 0.0
+
+    def test(self) -> bool:
+        """Return whether a new connection has worked since the refusal."""
+        with self._starting:
+            now = time.monotonic()
+            if self._thread is None or not (self._thread.is_alive() or self.is_over or now < self._retest_at):
+                thread = threading.Thread(target=self._run, name="pgbroker-database-test", daemon=True)
+                thread.start()
+                self._thread, self._wait_until = thread, now + _WAIT_SECONDS
+        self._thread.join(max(self._wait_until - now, 0.0))
+        return self.is_over
+
+    def _run(self) -> None:
+        refusal = try_again(self.refusal)
+        with suppress(Exception):
+            connections.close_all()
+        if refusal and refusal.key == self.refusal.key:
+            self.refusal = refusal.including(*self.refusal.job_types)
+        self.is_over, self._retest_at = refusal is None, time.monotonic() + _RETEST_SECONDS
+
+
+class Outages:
+    """The outages that one worker or child process knows of. Thread-safe."""
+
+    def __init__(self) -> None:
+        self._changing = threading.Lock()
+        self._all: list[Outage] = []
+
+    def add(self, refusal: DatabaseRefusal) -> None:
+        """A test that has already begun says nothing about this refusal, so it replaces the earlier outage."""
+        if refusal.alias is None:
+            return
+        with self._changing:
+            same = [each for each in self._all if each.refusal.key == refusal.key]
+            known = [job_type for each in same for job_type in each.refusal.job_types]
+            self._all = [*(each for each in self._all if each not in same), Outage(refusal.including(*known))]
+
+    def list_current(self) -> list[Outage]:
+        return [each for each in self._all if not each.is_over]

@@ -1,0 +1,1 @@
+"""Jobs and tasks on real workers, while a database refuses them or a pool is full."""

@@ -1,0 +1,1 @@
+"""A database backend that looks up its address at each login."""

@@ -1,0 +1,66 @@
+"""Jobs and tasks finish although each slot holds a connection of a pool that has no more."""
+
+import pytest
+
+from django_pgbroker import JobState, enqueue
+from django_pgbroker.models import ArchivedJob, Execution, Job
+from tests.celery_worker.workers import final_state
+from tests.maintenance.waiting import wait_until
+from tests.pgbouncer.conftest import start_bouncer
+from tests.row_level_security.roles import run_sql
+from tests.worker_processes.processes import database_of_this_run
+
+__all__ = ["start_bouncer"]
+
+pytestmark = pytest.mark.slow
+
+SLOTS = 3
+ACTIONS = ["retry", "retry as a new job", "replace", "new queue", "event", "revoke"]
+
+
+def with_pool(size):
+    return database_of_this_run() | {"OPTIONS": {"pool": {"min_size": size, "timeout": 600}}}
+
+
+@pytest.fixture(params=["pgbouncer", "django"])
+def start(request, start_bouncer, start_workers):
+    """Django's pool belongs to one process, so its slots are threads."""
+    if request.param == "pgbouncer":
+        options = {"database": start_bouncer(SLOTS).database}
+    else:
+        options = {"database": with_pool(SLOTS), "pool": "threads", "CELERY_WORKER_POOL": "threads"}
+    return lambda queue: start_workers(queue, slots=SLOTS, HEARTBEAT_SECONDS=10, **options)
+
+
+def assert_all_complete():
+    wait_until(lambda: not Job.objects.exclude(queue__name="new").exists(), "the jobs finish")
+    assert set(ArchivedJob.objects.values_list("state", flat=True)) == {JobState.COMPLETED}
+
+
+@pytest.mark.parametrize("queue", ["ours", "theirs"])
+def test_tasks(site, start, queue):
+    start(queue)
+    for action in ACTIONS:
+        for _ in range(SLOTS):
+            site.send("in_full_pool", action, SLOTS, queue=queue)
+        assert_all_complete()
+        assert (site.records.count(action), site.records.count(f"{action} done")) == (SLOTS, SLOTS), action
+    assert Job.objects.count() == SLOTS
+
+
+def test_new_names_progress_steps_logs_and_notifications(site, start):
+    start("ours")
+    for tenant in ("acme", "acme", "globex"):
+        enqueue("trouble.in_full_pool", {"tenant": tenant, "slots": SLOTS}, queue="ours", max_attempts=1)
+    assert_all_complete()
+    assert (site.records.count("job done"), Execution.objects.count()) == (SLOTS, 2 * SLOTS)
+
+
+@pytest.mark.expects_errors("CheckViolation", "IntegrityError", "BrokerDatabaseError")
+def test_a_task_fails_if_its_deferred_message_cannot_be_sent(site, start_bouncer, start_workers, request):
+    run_sql("alter table pgbroker.queue add constraint forbidden check (name <> 'forbidden')")
+    request.addfinalizer(lambda: run_sql("alter table pgbroker.queue drop constraint forbidden"))
+    start_workers("theirs", database=start_bouncer(1).database, HEARTBEAT_SECONDS=10)
+    for action in ("retry that can't be sent", "replacement that can't be sent"):
+        result = site.send("in_full_pool", action, 1, queue="theirs")
+        assert (final_state(result), result.state) == (JobState.DEAD, "FAILURE")

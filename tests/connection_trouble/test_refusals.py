@@ -1,0 +1,205 @@
+"""How often each kind of job runs, and how it ends, for each way in which each alias can fail."""
+
+import json
+import signal
+import socket
+from contextlib import contextmanager
+from functools import partial
+from secrets import token_hex
+
+import pytest
+
+from django_pgbroker import JobState, enqueue
+from django_pgbroker.models import Execution
+from tests.celery_broker.helpers import job_of
+from tests.fixtures.worker_logs import CONNECTION_ERRORS
+from tests.maintenance.waiting import wait_until
+from tests.row_level_security.roles import run_sql
+from tests.worker_processes.processes import database_of_this_run
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.expects_errors(
+        *CONNECTION_ERRORS, "job.dead", "TokenError", "ReadOnlySqlTransaction", "InternalError", "BrokerDatabaseError"
+    ),
+]
+
+#: Whether jobs wait. The queues are in "jobs". Handlers enqueue there, and write to the other aliases themselves.
+ALIASES =        ("default", "jobs", "replica", "other")  # fmt: skip
+WAITS = {
+    "login":     (True,      True,   False,     False),
+    "dns":       (True,      True,   False,     False),
+    "timeout":   (True,      True,   False,     False),
+    "token":     (True,      True,   False,     False),
+    "full":      (True,      True,   True,      True),
+    "read_only": (False,     True,   False,     False),
+}  # fmt: skip
+
+FAILED, REPEATED, RAN_ONCE = (1, JobState.DEAD), (2, JobState.COMPLETED), (1, JobState.COMPLETED)
+
+#: If jobs wait, the runs and the state of the job that meets the outage. The last two are Celery tasks, by queue.
+FIRST_JOB = {
+    **dict.fromkeys(["thread", "process", "async", "atomic", "chunk"], REPEATED),
+    **dict.fromkeys(["thread_once", "process_once", "async_once", "ours", "theirs"], FAILED),
+}
+
+#: These connect to the queue's database before their handler starts.
+CONNECT_FIRST = ("atomic", "ours")
+
+CHANGES_OF_ROLE = {
+    "login": ("nologin", "login"),
+    "full": ("connection limit 0", "connection limit -1"),
+    "read_only": ("set default_transaction_read_only = on", "reset all"),
+}
+
+
+@pytest.fixture
+def databases(site):
+    """Each alias has its own role. Only "other" has a different name than the primary."""
+    run_sql(f"create database {(other := f'other_{token_hex(6)}')}")
+    common = database_of_this_run() | {"ENGINE": "tests.connection_trouble.backend", "PASSWORD": token_hex(8)}
+    databases = {alias: common | {"USER": f"{alias}_{token_hex(6)}"} for alias in ALIASES}
+    databases["other"]["NAME"] = other
+    for each in databases.values():
+        run_sql(f"create role {each['USER']} login password '{each['PASSWORD']}' in role current_user")
+    yield databases
+    site.close()
+    site.workers.clear()
+    run_sql(f"drop database {other} with (force)")
+    for each in databases.values():
+        run_sql("select pg_terminate_backend(pid, 60000) from pg_stat_activity where usename = %s", [each["USER"]])
+        run_sql(f"reassign owned by {each['USER']} to current_user; drop role {each['USER']}")
+
+
+@pytest.fixture
+def start(start_workers, databases):
+    return partial(start_workers, DATABASES=databases, DATABASE="jobs")
+
+
+@pytest.fixture
+def failing(site, databases):
+    """Return a context manager in which new connections of an alias fail. The workers' own stay open."""
+
+    @contextmanager
+    def fail(cause, alias):
+        if cause in CHANGES_OF_ROLE:
+            change, undo = CHANGES_OF_ROLE[cause]
+            run_sql(f"alter role {databases[alias]['USER']} {change}")
+            yield
+            run_sql(f"alter role {databases[alias]['USER']} {undo}")
+            return
+        with socket.create_server(("127.0.0.1", 0), backlog=1000) as silent:
+            texts = {
+                "dns": json.dumps({"host": "no such host"}),
+                "timeout": json.dumps({"host": "127.0.0.1", "port": silent.getsockname()[1], "connect_timeout": 2}),
+                "token": "",
+            }
+            (path := site.folder / f"{alias}.json").write_text(texts[cause])
+            yield
+            path.unlink()
+
+    return fail
+
+
+@pytest.fixture
+def send(site):
+    def send(kind, name, alias="default", task="write", **options):
+        if kind in ("ours", "theirs"):
+            return job_of(site.send(task, name, alias, queue=kind))
+        return enqueue(f"trouble.{kind}", {"name": name, "alias": alias}, queue="ours", max_attempts=1, **options)
+
+    return send
+
+
+def wait_for_claims(handles, count=1):
+    """Wait until each job has finished, or has been postponed ``count`` more times."""
+    claims = {each: Execution.objects.filter(job_id=each.id) for each in handles}
+    for handle, wanted in {each: rows.count() + count for each, rows in claims.items()}.items():
+        wait_until(lambda h=handle, n=wanted: h.status().is_finished or claims[h].count() >= n, f"{handle} is claimed")
+
+
+def read_endings(site, handles):
+    wait_until(lambda: all(each.status().is_finished for each in handles.values()), "the jobs finish", seconds=120)
+    return {name: (site.records.count(name), each.status()) for name, each in handles.items()}
+
+
+@pytest.mark.parametrize("alias", ALIASES)
+@pytest.mark.parametrize("cause", WAITS)
+def test_runs_and_final_state(site, start, failing, send, *, cause, alias):
+    start("ours", "theirs", slots=2)
+
+    with failing(cause, alias):
+        first = {kind: send(kind, kind, alias) for kind in FIRST_JOB}
+        wait_for_claims(first.values())
+        later = {f"later {kind}": send(kind, f"later {kind}", alias) for kind in FIRST_JOB}
+        wait_for_claims([*first.values(), *later.values()])
+        enqueue("trouble.free", {"name": "needs no database"}, queue="ours")
+        site.send("free", "needs no database", queue="theirs")
+        site.wait_for("needs no database", times=2)
+
+    expected = FIRST_JOB | dict.fromkeys(later, RAN_ONCE)
+    if alias == "jobs" and cause != "read_only":
+        expected |= dict.fromkeys(CONNECT_FIRST, RAN_ONCE)
+    if not WAITS[cause][ALIASES.index(alias)]:
+        expected = dict.fromkeys(expected, FAILED)
+    assert read_endings(site, first | later) == expected
+
+
+def test_a_new_worker_tests_the_database_before_it_repeats_a_job(site, start, failing, send):
+    start("ours")
+    with failing("login", "default"):
+        handles = {kind: send(kind, kind) for kind, ending in FIRST_JOB.items() if ending == REPEATED}
+        wait_for_claims(handles.values())
+        site.workers[0].send(signal.SIGTERM)
+        assert site.workers[0].wait() == 0
+        start("ours")
+        wait_for_claims(handles.values())
+    assert read_endings(site, handles) == dict.fromkeys(handles, REPEATED)
+
+
+def test_a_new_child_process_knows_of_the_outage(site, start, failing, send):
+    start("ours", CHILD_MAX_JOBS=1)
+    with failing("login", "default"):
+        handles = {name: send("process_once", name) for name in "abc"}
+        wait_for_claims(handles.values())
+    assert read_endings(site, handles) == {"a": FAILED, "b": RAN_ONCE, "c": RAN_ONCE}
+
+
+@pytest.mark.parametrize("kind", ["ours", "theirs"])
+def test_a_task_that_has_used_the_alias_waits_once_another_has_failed(site, start, failing, send, kind):
+    start(kind)
+    wait_for_claims([send(kind, "healthy", task="write_too")])
+    with failing("login", "default"):
+        wait_for_claims([retried := send(kind, "retried", task="write_and_retry")], count=2)
+        wait_for_claims([other := send(kind, "other", task="write_too")])
+    assert read_endings(site, {"retried": retried, "other": other}) == {"retried": REPEATED, "other": RAN_ONCE}
+
+
+@pytest.mark.parametrize("kind", ["ours", "theirs"])
+def test_tasks_wait_if_their_result_backend_is_refused(site, start, failing, kind, monkeypatch):
+    assert site.app.backend  # This process keeps the plain backend.
+    with monkeypatch.context() as patch:
+        url = f"tests.connection_trouble.handlers.DatabaseResults+{site.app.conf.result_backend}"
+        patch.setitem(site.app.conf, "result_backend", url)
+        start(kind)
+    with failing("login", "default"):
+        handles = {
+            name: job_of(site.send(task, name, queue=kind))
+            for name, task in zip("abc", ["free", "free", "note"], strict=True)
+        }
+        wait_for_claims(handles.values())
+    assert read_endings(site, handles) == {"a": FAILED, "b": RAN_ONCE, "c": RAN_ONCE}
+
+
+@pytest.mark.expects_errors("PoolTimeout")
+@pytest.mark.parametrize(
+    ("cause", "alias", "ending"),
+    [("login", "replica", FAILED), ("full", "replica", REPEATED), ("login", "default", REPEATED)],
+)
+def test_djangos_pool_does_not_hide_the_cause(site, start, failing, send, databases, *, cause, alias, ending):
+    databases[alias]["OPTIONS"] = {"pool": {"min_size": 2, "timeout": 2}}
+    start("ours")
+    with failing(cause, alias):
+        handles = {kind: send(kind, kind, alias) for kind in ("thread", "async")}
+        wait_for_claims(handles.values(), count=2)
+    assert read_endings(site, handles) == dict.fromkeys(handles, ending)
