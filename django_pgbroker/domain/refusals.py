@@ -27,6 +27,7 @@ class DatabaseRefusal(NamedTuple):
     Args:
         alias: ``None`` if the connection wasn't one of ``DATABASES``, so that a worker can't test it.
         job_types: The job types that are known to need what was refused.
+        lost_types: Those that only showed this by the failure of a job that can't be repeated.
         has_started: Whether the job's handler may have run.
         header: For a postponed job, the JSON to store as its ``REFUSAL_HEADER``.
     """
@@ -35,6 +36,7 @@ class DatabaseRefusal(NamedTuple):
     refused: Refused
     problem: str
     job_types: frozenset[JobTypeKey] = frozenset()
+    lost_types: frozenset[JobTypeKey] = frozenset()
     has_started: bool = True
     header: str | None = None
 
@@ -48,3 +50,7 @@ class DatabaseRefusal(NamedTuple):
 
     def including(self, *job_types: JobTypeKey) -> "DatabaseRefusal":
         return self._replace(job_types=self.job_types.union(job_types))
+
+    def after(self, earlier: "DatabaseRefusal") -> "DatabaseRefusal":
+        """Return this refusal with the job types of an earlier one in the same outage."""
+        return self.including(*earlier.job_types)._replace(lost_types=self.lost_types | earlier.lost_types)

@@ -46,6 +46,14 @@ def begins_transaction(text: str) -> bool:
     return bool(_BEGINS.match(text))
 
 
+def split_statements(text: str) -> list[str]:
+    """Split at the semicolons outside quotes and comments. Those inside are dropped."""
+    if ";" not in text:
+        return [text]
+    parts = _QUOTED.sub(lambda found: found[0].replace(";", ""), text).split(";")
+    return [each for each in parts if not re.fullmatch(COMMENTS, each, re.DOTALL)]
+
+
 def runs_alone(connection: psycopg.Connection[Any]) -> bool:
     """Return whether the next query is a transaction of its own."""
     return connection.autocommit and connection.pgconn.transaction_status == TransactionStatus.IDLE
@@ -85,7 +93,7 @@ class _Cursor:
             execute((prefix if params is None else prefix.replace("%", "%%")) + query, params, **options)
         except psycopg.errors.ActiveSqlTransaction:
             # A command that refuses to run in a transaction, such as one of an extension. It has done nothing yet.
-            if not runs_alone(connection) or ";" in _QUOTED.sub("", _read_text(connection, query)).rstrip("; \t\r\n"):
+            if not runs_alone(connection) or len(split_statements(_read_text(connection, query))) > 1:
                 raise
             return execute(query, params, **options)
         for _ in statements:

@@ -15,12 +15,16 @@ from django_pgbroker.conf import Settings, get_settings
 from django_pgbroker.domain.job_spec import JobSpec
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.django_internals import commit_callbacks
 from django_pgbroker.runtime.lifecycle import names_declared
 from django_pgbroker.runtime.second_connections import NoSecondConnection, call_on_second_connection
 from django_pgbroker.store.errors import BrokerUnavailable, EnqueueConflict, is_lock_timeout, is_transient
 from django_pgbroker.store.gateway import CallerGateway, separate_transaction
 from django_pgbroker.store.names import Names, add_names, add_names_in_savepoint, find_lock_timeout, find_missing_names
 from django_pgbroker.tenancy import Scoped, active_scope
+
+#: A connection's attribute for the transaction that got no second one, and doesn't wait again for each further name.
+_REFUSED_IN = "pgbroker_without_second_connection"
 
 #: The aliases whose current transaction is a dry run.
 _dry_run_aliases: ContextVar[tuple[str, ...]] = ContextVar("pgbroker_trial", default=())
@@ -131,9 +135,12 @@ def _add_during_transaction(gateway: CallerGateway, names: Names) -> None:
 
         threading.Thread(target=run, name="pgbroker-new-names", daemon=True).start()
 
+    wrapper = gateway.connection
     try:
-        with suppress(NoSecondConnection):
-            return call_on_second_connection(connecting, partial(add_names, names=names), start)
+        if not (wrapper.in_atomic_block and vars(wrapper).get(_REFUSED_IN) is commit_callbacks(wrapper)):
+            with suppress(NoSecondConnection):
+                return call_on_second_connection([gateway.alias], connecting, partial(add_names, names=names), start)
+        vars(wrapper)[_REFUSED_IN] = commit_callbacks(wrapper)
         add_names_in_savepoint(gateway, names)
     except (DatabaseError, InterfaceError) as error:
         kind = EnqueueConflict if is_lock_timeout(error) or is_transient(error) else BrokerUnavailable

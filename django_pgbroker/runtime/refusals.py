@@ -5,7 +5,9 @@ Django has no signal for a failed connection, and a backend can raise anything. 
 
 from collections.abc import Iterator
 from contextlib import closing, suppress
+from contextvars import Context
 from traceback import walk_tb
+from types import FrameType
 from typing import Any
 
 import psycopg
@@ -17,13 +19,11 @@ from django.db.utils import DatabaseErrorWrapper
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.directives import Directive
 from django_pgbroker.domain.failures.tracebacks import quote_error, walk_leaves
-from django_pgbroker.domain.queue_settings import IDS_PER_DATABASE
-from django_pgbroker.domain.records import ClaimedJob
-from django_pgbroker.domain.refusals import EVERY_JOB_TYPE, DatabaseRefusal, JobTypeKey, Refused
+from django_pgbroker.domain.refusals import EVERY_JOB_TYPE, DatabaseRefusal, Refused
+from django_pgbroker.runtime.alias_users import list_users
 from django_pgbroker.runtime.connections import is_out_of_connections, open_probe
 from django_pgbroker.runtime.django_connections import discard_connection
 from django_pgbroker.runtime.django_internals import connection_pools
-from django_pgbroker.runtime.running_job import running_claim
 from django_pgbroker.store.errors import BrokerDatabaseError, find_sqlstate, is_read_only
 from django_pgbroker.store.gateway import run_directly
 from django_pgbroker.store.statement import ON_PRIMARY
@@ -39,9 +39,6 @@ _IS_READ_ONLY = (
     "select pg_is_in_recovery() or reset_val = 'on' from pg_settings where name = 'default_transaction_read_only'"
 )
 
-#: For each alias, the job types that have connected to it in this process.
-_users: dict[str, set[JobTypeKey]] = {}
-
 
 def find_refusal(error: BaseException) -> DatabaseRefusal | None:
     """Return the refusal that caused an error, if any. A handler's own directive takes precedence.
@@ -51,7 +48,7 @@ def find_refusal(error: BaseException) -> DatabaseRefusal | None:
     causes = [*_walk_causes(error)]
     if known := [vars(each)[_FINDING] for each in causes if _FINDING in vars(each)]:
         finding = known[0]
-    elif opened := [(wrapper, each) for each in causes if (wrapper := _find_unopened(each))]:
+    elif opened := [(frame, each) for each in causes if (frame := _find_unopened(each))]:
         finding = _explain_unopened(*opened[0])
     elif any(map(_is_our_refused_write, causes)):
         finding = _explain_write(causes)
@@ -67,6 +64,21 @@ def examine_error(error: BaseException) -> DatabaseRefusal | None:
     """Return the first refusal in an error or a group of errors. This never raises, whatever the error's class does."""
     with suppress(Exception):
         return next(filter(None, [*map(find_refusal, walk_leaves(error))]), None)
+    return None
+
+
+def examine_task_error(error: BaseException | None) -> DatabaseRefusal | None:
+    """Like ``examine_error()``, but also find a refusal that a Celery task was handling, or retries for.
+
+    That doesn't change the task's outcome. It only keeps the next tasks from failing too.
+    """
+    with suppress(Exception):
+        for _ in range(_MAX_CAUSES):
+            if error is None:
+                break
+            if refusal := examine_error(error):
+                return refusal
+            error = error.__cause__ or error.__context__
     return None
 
 
@@ -115,21 +127,30 @@ def _is_essential(alias: str | None) -> bool:
     return alias == DEFAULT_DB_ALIAS or alias in get_settings().databases
 
 
-def _explain_unopened(wrapper: BaseDatabaseWrapper, error: BaseException) -> tuple[Any, ...] | None:
-    alias = _find_alias(wrapper)
-    if alias and alias in connection_pools(wrapper) and is_out_of_connections(error):
-        try:  # Django's pool reports the same timeout whether it is in use or can't connect.
-            open_probe(alias).close()
-        except psycopg.Error as cause:
-            error = cause
+def _explain_unopened(frame: FrameType, error: BaseException) -> tuple[Any, ...] | None:
+    if (wrapper := frame.f_locals.get("self")) is None:  # Celery's apply() has cleared the frames.
+        alias = next(filter(_try_login, dict.fromkeys([DEFAULT_DB_ALIAS, *get_settings().databases])), None)
+    else:
+        alias = _find_alias(wrapper, frame.f_locals.get("conn_params"))
+    if alias and alias in connection_pools(connections[alias]) and is_out_of_connections(error):
+        error = _try_login(alias) or error  # Django's pool reports the same timeout if it can't connect.
     if is_out_of_connections(error):
         return _make_finding(alias, Refused.ANOTHER_CONNECTION, error)
     return _make_finding(alias, Refused.LOGIN, error) if _is_essential(alias) else None
 
 
+def _try_login(alias: str) -> psycopg.Error | None:
+    try:
+        if connections[alias].vendor == "postgresql":
+            open_probe(alias).close()
+    except psycopg.Error as error:
+        return error
+    return None
+
+
 def _explain_write(causes: list[BaseException]) -> tuple[Any, ...] | None:
     error = next(filter(is_write_refused, causes))
-    owners = [owner for each in causes for _, owner in _list_calls(each)]
+    owners = [frame.f_locals.get("self") for each in causes for frame, _ in walk_tb(each.__traceback__)]
     wrapper = next((vars(each)["wrapper"] for each in owners if type(each) is DatabaseErrorWrapper), None)
     if wrapper and is_read_only(error) and not _was_server_read_only(wrapper):
         return None
@@ -152,33 +173,35 @@ def _is_server_read_only(connection: psycopg.Connection[Any]) -> bool:
 
 def _make_finding(alias: str | None, refused: Refused, error: BaseException) -> tuple[Any, ...]:
     problem = str(error).strip() if issubclass(type(error), Error | psycopg.Error) else quote_error(error)
-    users = _users.get(alias, ()) if alias and refused is not Refused.WRITE else ()
-    return alias, refused.value, problem, [*users]
+    return alias, refused.value, problem, list_users(alias) if alias and refused is not Refused.WRITE else []
 
 
-def _find_alias(wrapper: BaseDatabaseWrapper) -> str | None:
-    """A copy of a connection keeps its alias, even if it is pointed at another database."""
+def _find_alias(wrapper: BaseDatabaseWrapper, params: Any = None) -> str | None:
+    """Return ``None`` if the handler has pointed the connection, or a copy of it, at another database."""
     if wrapper.alias not in connections:
         return None
-    declared = connections[wrapper.alias].settings_dict
-    is_same = all(wrapper.settings_dict.get(key) == declared[key] for key in ("NAME", "HOST", "PORT"))
-    return wrapper.alias if is_same else None
+    usual = connections[wrapper.alias]
+    if any(wrapper.settings_dict.get(key) != usual.settings_dict[key] for key in ("NAME", "HOST", "PORT", "OPTIONS")):
+        return None
+    with suppress(Exception):
+        name = params["dbname"]
+        if name != usual.settings_dict["NAME"] and name != Context().run(usual.get_connection_params)["dbname"]:
+            return None
+    return wrapper.alias
 
 
-def _find_unopened(error: BaseException) -> BaseDatabaseWrapper | None:
-    """Return the connection whose ``connect()`` raised the error. Receivers of its signal run once it is open."""
-    wrapper = None
-    for name, owner in _list_calls(error):
-        if owner is connection_created:
-            wrapper = None
-        elif name == "connect" and issubclass(type(owner), BaseDatabaseWrapper):
-            wrapper = wrapper or owner
-    return wrapper
-
-
-def _list_calls(error: BaseException) -> list[tuple[str, Any]]:
-    """Return the name and the ``self`` of each function in the traceback, the outermost first."""
-    return [(frame.f_code.co_name, frame.f_locals.get("self")) for frame, _ in walk_tb(error.__traceback__)]
+def _find_unopened(error: BaseException) -> FrameType | None:
+    """Return the call of a connection's ``connect()`` that raised the error. Receivers run once it is open."""
+    found = None
+    for frame, _ in walk_tb(error.__traceback__):
+        code = frame.f_code
+        if code.co_name == "send" and frame.f_locals.get("self") is connection_created:
+            found = None
+        elif code.co_qualname == "BaseDatabaseWrapper.connect" or (
+            code.co_name == "connect" and issubclass(type(frame.f_locals.get("self")), BaseDatabaseWrapper)
+        ):
+            found = frame
+    return found
 
 
 def _walk_causes(error: BaseException | None) -> Iterator[BaseException]:
@@ -187,15 +210,3 @@ def _walk_causes(error: BaseException | None) -> Iterator[BaseException]:
             break
         yield error
         error = error.__cause__
-
-
-def _note_user(connection: BaseDatabaseWrapper, **_: Any) -> None:
-    if claim := running_claim.get():
-        _users.setdefault(connection.alias, set()).add(identify_type(claim))
-
-
-def identify_type(claim: ClaimedJob) -> JobTypeKey:
-    return claim.id // IDS_PER_DATABASE, claim.job_type_id
-
-
-connection_created.connect(_note_user)

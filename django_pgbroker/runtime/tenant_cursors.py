@@ -7,7 +7,6 @@
 import json
 from functools import lru_cache
 from typing import Any
-from weakref import WeakKeyDictionary
 
 import psycopg
 from django.core.signals import request_started, setting_changed
@@ -18,11 +17,11 @@ from psycopg import sql
 from psycopg.pq import TransactionStatus
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.lazy import lazy_function
 from django_pgbroker.runtime.local_settings import add_source, reads_no_rows, send_local_settings
-from django_pgbroker.runtime.tenant_sessions import TenantSession
 from django_pgbroker.tenancy import NO_TENANT, Scope, active_scope
 
-_sessions: WeakKeyDictionary[psycopg.Connection[Any], TenantSession] = WeakKeyDictionary()
+_find_session = lazy_function("django_pgbroker.runtime.tenant_sessions.find_session")
 
 
 def install() -> None:
@@ -57,14 +56,7 @@ def _prepare_connection(connection: BaseDatabaseWrapper, **_: Any) -> None:
 def _replace_cursors(wrapper: BaseDatabaseWrapper) -> None:
     if wrapper.vendor == "postgresql" and wrapper.connection is not None:
         send_local_settings(wrapper)
-        session = _find_session(wrapper.connection)
-        session.is_clear = False  # Its previous user may have bypassed these cursors.
-        if get_settings().is_pooled(wrapper.alias):
-            session.is_own = False
-
-
-def _find_session(connection: psycopg.Connection[Any]) -> TenantSession:
-    return _sessions.get(connection) or _sessions.setdefault(connection, TenantSession())
+        _find_session(wrapper.connection).attach(wrapper)
 
 
 def _list_statements(connection: psycopg.Connection[Any], text: str) -> tuple[str, ...]:
@@ -74,7 +66,7 @@ def _list_statements(connection: psycopg.Connection[Any], text: str) -> tuple[st
     if connection.pgconn.transaction_status == TransactionStatus.IDLE:
         session.end_transaction()
     if scope == NO_TENANT and not session.has_had_tenant:
-        statements = session.list_statements(connection, text)
+        statements: tuple[str, ...] = session.list_statements(connection, text)
     elif reads_no_rows(text):
         statements = ()
     else:

@@ -6,13 +6,17 @@ Behind a pooler, any transaction can get another session, so each query carries 
 
 import re
 from typing import Any
+from weakref import WeakKeyDictionary, ref
 
 import psycopg
+from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.pq import PipelineStatus, TransactionStatus
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.cursor_wrappers import COMMENTS
-from django_pgbroker.runtime.local_settings import begins_transaction, reads_no_rows, runs_alone
-from django_pgbroker.runtime.poolers import read_process_id
+from django_pgbroker.runtime.django_internals import commit_callbacks
+from django_pgbroker.runtime.local_settings import begins_transaction, reads_no_rows, runs_alone, split_statements
+from django_pgbroker.runtime.poolers import is_direct, read_process_id
 from django_pgbroker.store.gateway import run_directly
 
 #: Not RESET, which would restore a value from ALTER ROLE.
@@ -38,13 +42,17 @@ _SETS_LOCALLY = re.compile(r"set\s+local\s+\"?pgbroker\.tenant", _FLAGS)
 #: These can commit, unless another statement shares their transaction.
 _MAY_COMMIT = re.compile(COMMENTS + r"(?:call|do)\b", _FLAGS)
 
+_ROLLS_BACK_SAVEPOINT = re.compile(COMMENTS + r"rollback\s+(?:\w+\s+)?to\b", _FLAGS)
+
 #: After these, the current values may be the session's.
 _EXPOSES_SESSION = re.compile(
-    COMMENTS + r"(?:(?:reset|set(?:\s+session)?)\s+\"?pgbroker\"?\.|reset\s+all|commit|end|abort|rollback(?!\s+to\b))",
-    _FLAGS,
+    COMMENTS + r"(?:(?:reset|set(?:\s+session)?)\s+\"?pgbroker|reset\s+all|commit|end|abort|rollback)\b", _FLAGS
 )
 
-_READS = re.compile(COMMENTS + r"(?:\(*select\b|(?:savepoint|release|rollback|begin|commit)\b|$)", _FLAGS)
+_READS = re.compile(COMMENTS + r"(?:(?:\(*select|show|savepoint|release|rollback|begin|commit)\b|$)", _FLAGS)
+
+#: PgBouncer announces a random number as its process ID. One above Linux's maximum needs no test.
+_MAX_PROCESS_ID = 2**22
 
 #: What precedes the parentheses in the ORM's usual queries. Anything else may be a function that sets a tenant.
 _BUILT_IN = re.compile(
@@ -58,59 +66,99 @@ class TenantSession:
     """What is known about the session of one psycopg connection."""
 
     def __init__(self) -> None:
+        self._wrapper: ref[BaseDatabaseWrapper] | None = None
         #: Whether no other client gets this session, or ``None`` before the test.
-        self.is_own: bool | None = None
+        self._is_own: bool | None = None
+        #: The server process that answers reads. Behind Pgpool-II, it may be a standby's.
+        self._reader_id = 0
         #: Whether nothing that may have set a tenant has run since the session was cleared.
-        self.is_clear = False
+        self._is_clear = False
         self.end_transaction()
+
+    def attach(self, wrapper: BaseDatabaseWrapper) -> None:
+        """Begin to serve a request, or a pool's next user. The previous one may have bypassed Django's cursors."""
+        self._wrapper, self._is_clear = ref(wrapper), False
+        if get_settings().is_pooled(wrapper.alias):
+            self._is_own = False
 
     def end_transaction(self) -> None:
         #: Whether the transaction has acted for an active tenant, so that each query must replace the values.
         self.has_had_tenant = False
-        #: If the transaction began in a clear session, the value of ``autocommit`` at that time.
+        #: If the transaction began in a clear session, ``autocommit`` and Django's commit callbacks at that time.
         self._began_clear_with: bool | None = None
-        self._is_marked = False
+        self._callbacks: object = None
+        self._is_marked = self._has_only_set = False
 
     def list_statements(self, connection: psycopg.Connection[Any], text: str) -> tuple[str, ...]:
         """Return the statements that must precede a query without a tenant. This may clear the session instead."""
         if self._clear(connection):
             if not connection.autocommit or begins_transaction(text):
-                self._began_clear_with = connection.autocommit
+                self._began_clear_with, self._callbacks = connection.autocommit, self._find_callbacks()
             return ()
-        if self._began_clear_with == connection.autocommit or (self.is_clear and _only_reads(text)):
+        if self._began_clear(connection) or (self._is_clear and _only_reads(text)):
             return ()
+        return self._list_hiding(connection, text)
+
+    def note(self, text: str) -> None:
+        """Call this for every query, after choosing its statements."""
+        self._is_clear = self._is_clear and _only_reads(text)
+        for each in split_statements(text) if self._is_marked or self._began_clear_with is not None else ():
+            if _ROLLS_BACK_SAVEPOINT.match(each):
+                self._callbacks, self._has_only_set = None, False
+            elif _EXPOSES_SESSION.match(each):
+                self._began_clear_with, self._is_marked = None, False
+
+    def _list_hiding(self, connection: psycopg.Connection[Any], text: str) -> tuple[str, ...]:
         if runs_alone(connection) and _MAY_COMMIT.match(text):
             run_directly(connection, "reset pgbroker.tenant; reset pgbroker.tenants")
             return ()
         if (reads_no_rows(text) and not _SETS_LOCALLY.search(text)) or _LOCKS.fullmatch(text):
             return ()
+        only_sets = all(map(reads_no_rows, text.rstrip("; \n").split(";")))
         if self._is_marked:
-            return _HIDE_UNLESS_MARKED
+            # After the snapshot of a SELECT, SET TRANSACTION would fail.
+            self._has_only_set &= only_sets
+            return () if self._has_only_set else _HIDE_UNLESS_MARKED
         self._is_marked = begins_transaction(text) if runs_alone(connection) else not _only_reads(text)
+        self._has_only_set = only_sets
         return _HIDE_AND_MARK if self._is_marked else _HIDE
 
-    def note(self, text: str) -> None:
-        """Call this for every query, after choosing its statements."""
-        self.is_clear = self.is_clear and _only_reads(text)
-        if (self._is_marked or self._began_clear_with is not None) and any(
-            map(_EXPOSES_SESSION.match, text.split(";"))
-        ):
-            self._began_clear_with, self._is_marked = None, False
+    def _began_clear(self, connection: psycopg.Connection[Any]) -> bool:
+        """psycopg can end a transaction and begin the next without a cursor, but Django's callbacks change."""
+        if self._callbacks is None:  # They also do after a rollback to a savepoint.
+            self._callbacks = self._find_callbacks()
+        if self._callbacks is not self._find_callbacks():
+            self._began_clear_with = None
+        return self._began_clear_with == connection.autocommit
+
+    def _find_callbacks(self) -> object:
+        wrapper = self._wrapper and self._wrapper()
+        return wrapper and commit_callbacks(wrapper)
 
     def _clear(self, connection: psycopg.Connection[Any]) -> bool:
         """Return whether the session is clear now. Inside a transaction, a rollback would undo that."""
         pgconn = connection.pgconn
         if pgconn.transaction_status != TransactionStatus.IDLE or pgconn.pipeline_status != PipelineStatus.OFF:
             return False
-        if self.is_own is None:
-            self.is_own = read_process_id(connection, before="") == pgconn.backend_pid
-        if self.is_own and not self.is_clear:
+        if not 0 < pgconn.backend_pid <= _MAX_PROCESS_ID:
+            return False
+        if self._is_own is None:
+            self._reader_id = read_process_id(connection, before="")
+            self._is_own = self._reader_id == pgconn.backend_pid or is_direct(connection)
+        if self._is_own and not self._is_clear:
             # Pgpool-II sends a string of statements only to the primary, and a single SET to its standby too.
-            if read_process_id(connection, "".join(_CLEAR)) != pgconn.backend_pid:
+            if read_process_id(connection, "".join(_CLEAR)) != self._reader_id:
                 for each in _CLEAR:
                     run_directly(connection, each)
-            self.is_clear = True
-        return self.is_own
+            self._is_clear = True
+        return self._is_own
+
+
+_sessions: WeakKeyDictionary[psycopg.Connection[Any], TenantSession] = WeakKeyDictionary()
+
+
+def find_session(connection: psycopg.Connection[Any]) -> TenantSession:
+    return _sessions.get(connection) or _sessions.setdefault(connection, TenantSession())
 
 
 def _only_reads(text: str) -> bool:

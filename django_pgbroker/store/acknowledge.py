@@ -21,7 +21,6 @@ def send_acknowledge_jobs(
 ) -> psycopg.Cursor[Any]:
     """Send ``acknowledge_jobs`` without waiting. Read the result with ``read_ack_report()``."""
     results = storable_results(gateway.connection, results)
-    _send_refusals(gateway, results)
     ids, tokens, outcomes, next_states, delays, run_microseconds, return_values, errors, reasons, _, causes, _ = zip(
         *sorted(results, key=itemgetter(0)), strict=True
     )
@@ -44,7 +43,8 @@ def send_acknowledge_jobs(
     )
 
 
-def _send_refusals(gateway: Gateway, results: Sequence[AttemptResult]) -> None:
+def send_refusals(gateway: Gateway, results: Sequence[AttemptResult]) -> None:
+    """Store what postponed jobs wait for. Send this before their acknowledgement, in its transaction."""
     rows = [
         (each.job_id, each.lease_token, each.refusal.header) for each in results if each.refusal and each.refusal.header
     ]

@@ -455,8 +455,8 @@ def _is_idle(connection: BaseDatabaseWrapper) -> bool:
 
 @contextmanager
 def separate_transaction(alias: str, lock_timeout_milliseconds: int) -> Iterator[CallerGateway]:
-    """Run the block in its own transaction on a new Django connection, which is closed afterwards."""
-    connection = connections.create_connection(alias)
+    """Run the block in its own transaction on a new thread's Django connection, which is closed afterwards."""
+    connection = connections[alias]
     try:
         connection.ensure_connection()
         connection.set_autocommit(False)

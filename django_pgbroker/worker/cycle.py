@@ -17,6 +17,7 @@ from django_pgbroker.store.acknowledge import (
     send_acknowledge_jobs,
     send_acknowledge_successes,
     send_omit_history,
+    send_refusals,
 )
 from django_pgbroker.store.atomic_jobs import send_count_completed_jobs
 from django_pgbroker.store.claim import (
@@ -219,6 +220,7 @@ def run_cycle(  # noqa: PLR0917
         if successes:
             acknowledged.append(send_acknowledge_successes(gateway, successes))
         if others:
+            send_refusals(gateway, others)
             acknowledged.append(send_acknowledge_jobs(gateway, others))
         if recorded:
             send_count_completed_jobs(gateway, recorded)

@@ -13,7 +13,7 @@ __all__ = ["app", "site"]
 @pytest.fixture
 def start_workers(site):
     once = ["thread_once", "process_once", "async_once"]
-    for name in ["thread", "process", "async", "atomic", "chunk", "free", "in_full_pool", *once]:
+    for name in ["thread", "process", "async", "atomic", "chunk", "eager", "free", "in_full_pool", *once]:
         job(f"trouble.{name}")(lambda **_: None)  # This process only enqueues them.
 
     def start(*queues, slots=1, pool="prefork", **settings):

@@ -4,7 +4,7 @@ import logging
 from pathlib import Path
 
 from asgiref.sync import sync_to_async
-from celery import shared_task
+from celery import current_app, shared_task
 from celery.backends.filesystem import FilesystemBackend
 from django.conf import settings
 from django.db import OperationalError, connections, transaction
@@ -47,6 +47,23 @@ shared_task(name="write")(write)
 shared_task(name="write_too")(write)
 shared_task(name="write_and_retry", autoretry_for=[OperationalError], max_retries=1, default_retry_delay=0)(write)
 shared_task(name="free")(record)
+
+
+for number in range(6):
+    shared_task(name=f"write_{number}")(write)
+
+
+@shared_task(name="write_and_explain")
+def write_and_explain(name, alias):
+    try:
+        write(name, alias)
+    except OperationalError as error:
+        raise ValueError(f"order 7: {error}") from None
+
+
+@job("trouble.eager")
+def write_eagerly(name, alias):
+    current_app.tasks["write"].apply([name, alias]).get()
 
 
 @job("trouble.chunk", chunk=10, arguments=dict)

@@ -3,6 +3,7 @@
 import json
 import signal
 import socket
+from collections import Counter
 from contextlib import contextmanager
 from functools import partial
 from secrets import token_hex
@@ -53,6 +54,10 @@ CHANGES_OF_ROLE = {
 }
 
 
+def disconnect(database):
+    run_sql("select pg_terminate_backend(pid, 60000) from pg_stat_activity where usename = %s", [database["USER"]])
+
+
 @pytest.fixture
 def databases(site):
     """Each alias has its own role. Only "other" has a different name than the primary."""
@@ -67,7 +72,7 @@ def databases(site):
     site.workers.clear()
     run_sql(f"drop database {other} with (force)")
     for each in databases.values():
-        run_sql("select pg_terminate_backend(pid, 60000) from pg_stat_activity where usename = %s", [each["USER"]])
+        disconnect(each)
         run_sql(f"reassign owned by {each['USER']} to current_user; drop role {each['USER']}")
 
 
@@ -166,10 +171,38 @@ def test_a_new_child_process_knows_of_the_outage(site, start, failing, send):
 
 
 @pytest.mark.parametrize("kind", ["ours", "theirs"])
-def test_a_task_that_has_used_the_alias_waits_once_another_has_failed(site, start, failing, send, kind):
+def test_a_new_worker_loses_the_tasks_of_few_types(site, start, failing, send, kind):
     start(kind)
-    wait_for_claims([send(kind, "healthy", task="write_too")])
     with failing("login", "default"):
+        handles = {name: send(kind, name, task=f"write_{name}") for name in "012345"}
+        wait_for_claims(handles.values())
+    assert Counter(read_endings(site, handles).values()) == {FAILED: 3, RAN_ONCE: 3}
+
+
+@pytest.mark.parametrize("kind", ["ours", "theirs"])
+def test_tasks_wait_after_one_has_replaced_the_error(site, start, failing, send, kind):
+    start(kind)
+    with failing("login", "default"):
+        handles = {name: send(kind, name, task="write_and_explain") for name in "ab"}
+        wait_for_claims(handles.values())
+    assert read_endings(site, handles) == {"a": FAILED, "b": RAN_ONCE}
+
+
+def test_a_job_that_runs_a_task_eagerly(site, start, failing, send):
+    start("ours")
+    for alias, ending in {"replica": FAILED, "default": REPEATED}.items():
+        with failing("login", alias):
+            wait_for_claims([handle := send("eager", alias, alias)])
+        assert read_endings(site, {alias: handle}) == {alias: ending}
+
+
+@pytest.mark.parametrize("kind", ["ours", "theirs"])
+def test_a_task_that_has_used_the_alias_waits_once_another_has_failed(site, start, failing, send, databases, *, kind):
+    databases["default"] |= {"CONN_MAX_AGE": None, "CONN_HEALTH_CHECKS": True}
+    start(kind)
+    wait_for_claims([send(kind, "connects"), send(kind, "reuses the connection", task="write_too")])
+    with failing("login", "default"):
+        disconnect(databases["default"])
         wait_for_claims([retried := send(kind, "retried", task="write_and_retry")], count=2)
         wait_for_claims([other := send(kind, "other", task="write_too")])
     assert read_endings(site, {"retried": retried, "other": other}) == {"retried": REPEATED, "other": RAN_ONCE}

@@ -40,10 +40,12 @@ def test_a_nested_atomic_block_rolls_back(pgpool, settings, is_shared):
 @pytest.mark.parametrize("binds_on_server", [False, True])
 def test_reads_without_a_tenant_go_to_the_standby_and_see_no_tenant(pgpool, binds_on_server):
     connection.settings_dict["OPTIONS"] = {"server_side_binding": binds_on_server}
-    run_sql("set pgbroker.tenant = 'left over'")
-    with tenant("acme"):
-        assert run_sql(STATE)[0][1] == "acme"
-    assert run_sql(STATE) == [(True, "")]
+    for _ in range(40):  # More than Pgpool-II has processes. It announces another ID when it reuses a session.
+        run_sql("set pgbroker.tenant = 'left over'")
+        with tenant("acme"):
+            assert run_sql(STATE)[0][1] == "acme"
+        assert run_sql(STATE) == [(True, "")]
+        connection.close()
 
 
 def test_jobs_run_while_the_standby_is_behind(pgpool, declare):

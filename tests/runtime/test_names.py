@@ -2,10 +2,11 @@
 
 import socket
 import threading
+import time
 from contextlib import contextmanager, suppress
 
 import pytest
-from django.db import OperationalError, connection, transaction
+from django.db import OperationalError, connection, connections, transaction
 
 from django_pgbroker import EnqueueConflict, enqueue, job
 from django_pgbroker.runtime import second_connections
@@ -114,19 +115,37 @@ def test_name_locked_by_open_transaction_raises_conflict_after_timeout(other, mo
 
 def test_without_a_second_connection_a_name_belongs_to_the_transaction(other, monkeypatch):
     monkeypatch.setattr(second_connections, "WAIT_SECONDS", 0.1)
+    monkeypatch.setattr(second_connections, "_LOGIN_SECONDS", 0)
 
     for queue in ("kept", "undone"):
         with transaction.atomic(), no_more_connections():
             work.using(queue=queue).enqueue()
+            with monkeypatch.context() as patch:  # It doesn't wait again.
+                patch.delattr("django_pgbroker.runtime.names.call_on_second_connection")
+                work.using(tenant=queue).enqueue()
             assert run_sql("show lock_timeout") == [("0",)]
             transaction.set_rollback(queue == "undone")
 
     assert names(other, "queue") & {"kept", "undone"} == {"kept"}
-    assert other.execute("select count(*) from pgbroker.job").fetchone() == (1,)
+    assert other.execute("select count(*) from pgbroker.job").fetchone() == (2,)
+
+
+def test_a_slow_login_is_not_mistaken_for_a_full_pool(other, monkeypatch):
+    backend = type(connections["default"])
+    connect = backend.get_new_connection
+    monkeypatch.setattr(second_connections, "_LOGIN_SECONDS", 60)
+    monkeypatch.setattr(
+        backend, "get_new_connection", lambda *args: time.sleep(second_connections.WAIT_SECONDS + 0.2) or connect(*args)
+    )
+
+    with transaction.atomic():
+        work.using(queue="fresh").enqueue()
+        assert "fresh" in names(other, "queue")
 
 
 def test_without_a_second_connection_a_locked_name_leaves_the_transaction_usable(other, monkeypatch):
     monkeypatch.setattr(second_connections, "WAIT_SECONDS", 0.1)
+    monkeypatch.setattr(second_connections, "_LOGIN_SECONDS", 0)
     monkeypatch.setattr("django_pgbroker.store.names._LONG_LOCK_TIMEOUT_MILLISECONDS", 50)
 
     with other.transaction(force_rollback=True), transaction.atomic():

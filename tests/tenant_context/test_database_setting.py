@@ -222,7 +222,13 @@ def begun_by_a_wrapper():
         yield
 
 
-BLOCKS = [nullcontext, transaction.atomic, raw_transaction, sql_transaction, begun_by_a_wrapper]
+@contextmanager
+def begun_by_psycopg():
+    with transaction.atomic(), raw_transaction():
+        yield
+
+
+BLOCKS = [nullcontext, transaction.atomic, raw_transaction, sql_transaction, begun_by_a_wrapper, begun_by_psycopg]
 
 
 @pytest.mark.parametrize(
@@ -280,8 +286,20 @@ def test_a_function_can_set_the_tenant_of_a_transaction(functions, left_over, bl
             assert read_seen() == ""
             run_sql("select pg_temp.act_as(true)")
             run_sql("savepoint nested")
-            run_sql("rollback to savepoint nested")
+            run_sql("rollback work to savepoint nested")
+            run_sql("do $$ begin perform 'a; commit'; end $$")
+            if connection.in_atomic_block:
+                with transaction.atomic():
+                    transaction.set_rollback(True)
             assert read_seen() == "globex"
+
+
+def test_a_transaction_can_set_its_isolation_level_after_its_tenants(functions, left_over):
+    with transaction.atomic():
+        for query in ("show work_mem", "set local pgbroker.tenant = 'a'", "set local pgbroker.tenants = '{a}'"):
+            run_sql(query)
+        run_sql("set transaction isolation level serializable")
+        assert read_seen() == "a{a}"
 
 
 def test_one_string_can_begin_a_transaction_and_set_its_tenant(wrapper, functions, left_over):

@@ -21,6 +21,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Execution, Job, Queue, Worker
 from django_pgbroker.runtime import notifier
 from django_pgbroker.runtime.listener import Listener
+from django_pgbroker.runtime.running_job import running_claim
 from django_pgbroker.service.assembly import WorkerService
 from django_pgbroker.worker import recovery
 from django_pgbroker.worker.connection_budget import fit_connections
@@ -432,7 +433,17 @@ def test_jobs_wait_while_their_login_is_refused(declare, refuse_logins, start, c
 
 
 @pytest.mark.parametrize(
-    "how", ["unknown database", "own write", "enqueue", "read-only session", "closed", "receiver", "unrelated error"]
+    "how",
+    [
+        "unknown database",
+        "switched",
+        "own write",
+        "enqueue",
+        "read-only session",
+        "closed",
+        "receiver",
+        "unrelated error",
+    ],
 )
 def test_a_handlers_own_failure_is_not_waited_for(declare, start, refuse_logins, how):
     successor = declare("tests.successor", queue="other")(lambda: None)
@@ -460,6 +471,9 @@ def test_a_handlers_own_failure_is_not_waited_for(declare, start, refuse_logins,
             if how == "receiver":
                 connection_created.connect(receive)
                 cleanup.callback(connection_created.disconnect, receive)
+            if how == "switched":
+                cleanup.callback(setattr, connection, "settings_dict", connection.settings_dict)
+                connection.settings_dict = {**connection.settings_dict, "NAME": "former customer"}
             if how == "closed":
                 cleanup.callback(connection.close)
             with transaction.atomic():
@@ -517,6 +531,21 @@ def test_a_test_that_outlasts_the_timeout_costs_no_attempt(declare, start, refus
     refuse_logins(False)
     wait_until(lambda: handle.status().is_finished, "the job finishes")
     assert handle.status() is JobState.COMPLETED
+
+
+def test_a_login_that_is_always_slower_than_the_timeout_uses_the_attempts(declare, start, opened, monkeypatch):
+    count = declare("tests.count", max_attempts=2, timeout=1)(Queue.objects.all().count)
+    start(concurrency=1)
+    wait_for_heartbeat()
+    connect = opened.connect
+
+    def connect_slowly(*args):
+        wait_until(lambda: not running_claim.get(), "the job times out")
+        return connect(*args)
+
+    monkeypatch.setattr(opened, "connect", connect_slowly)
+    handle = count.enqueue()
+    wait_until(lambda: handle.status() is JobState.DEAD, "the job is a dead letter")
 
 
 def test_a_worker_changes_its_queues_although_the_server_has_no_other_connection(declare, opened, start, monkeypatch):

@@ -149,7 +149,7 @@ def run_outside_transaction[T](function: Callable[[], T], *, must_wait: bool = F
         return _call(function)
     if must_wait or not held:
         return run_in_background(function)
-    return call_on_second_connection(_connecting(held), lambda _: _call(function), _submit)
+    return call_on_second_connection(held, _connecting(held), lambda _: _call(function), _submit)
 
 
 @contextmanager

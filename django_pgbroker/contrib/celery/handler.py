@@ -20,7 +20,7 @@ from django_pgbroker.contrib.celery.connections import (
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import node_name
 from django_pgbroker.contrib.celery.publishing import hold_message, publish
-from django_pgbroker.contrib.celery.receivers import examine_task_errors
+from django_pgbroker.contrib.celery.receivers import watch_task_errors
 from django_pgbroker.contrib.celery.recording.redrive import send_to_broker
 from django_pgbroker.contrib.celery.reporting import describe_expected, read_context, report_lost, report_revoked
 from django_pgbroker.contrib.celery.retries import (
@@ -100,7 +100,7 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
 @cache
 def _prepare_process(app: Any) -> None:
     trace.setup_worker_optimizations(app, node_name())
-    examine_task_errors()
+    watch_task_errors()
 
 
 @contextmanager

@@ -29,7 +29,7 @@ from django_pgbroker.domain.failures.tracebacks import TRACEBACK_LIMIT
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.runtime.refusals import apply_to_every_job_type, examine_error
+from django_pgbroker.runtime.refusals import apply_to_every_job_type, examine_task_error
 from django_pgbroker.runtime.running_job import enter_job, running_claim
 from django_pgbroker.tenancy import active_scope
 
@@ -69,10 +69,10 @@ def connect_receivers() -> None:
     signals.task_postrun.connect(_leave)
     signals.task_failure.connect(_report_failure)
     signals.task_retry.connect(_report_retry)
-    examine_task_errors()
+    watch_task_errors()
 
 
-def examine_task_errors() -> None:
+def watch_task_errors() -> None:
     """Look for a database's refusal before Celery clears the frames of an error."""
     signals.task_failure.connect(_examine)
     signals.task_retry.connect(_examine)
@@ -85,7 +85,7 @@ def _examine_internal(exception: BaseException, **_: Any) -> None:
 
 def _examine(reason: Any = None, **_: Any) -> None:
     if isinstance(error := getattr(reason, "exc", None) or sys.exception(), BaseException):
-        examine_error(error)
+        examine_task_error(error)
 
 
 def describe_failure(error: BaseException, traceback: str | None = None, *, is_requeued: bool = False) -> Finished:
@@ -95,7 +95,7 @@ def describe_failure(error: BaseException, traceback: str | None = None, *, is_r
     record = record_error(error)
     record = record._replace(traceback=sanitise_text(traceback, TRACEBACK_LIMIT)) if traceback else record
     reason = f"not retried: {NO_RETRY_REASON}"
-    return Finished.of(Outcome.FAILED, JobState.DEAD, error=record, reason=reason, refusal=examine_error(error))
+    return Finished.of(Outcome.FAILED, JobState.DEAD, error=record, reason=reason, refusal=examine_task_error(error))
 
 
 def _enter(task: Any, **_: Any) -> None:
@@ -152,7 +152,7 @@ def _report_retry(request: Any, einfo: Any = None, reason: Any = None, **_: Any)
         vars(einfo)[REPORT] = Finished.of(Outcome.FAILED if running else Outcome.LOST, JobState.SCHEDULED)
     elif running and running.retry:
         result = decide_after_error(running.claim, make_directive(running.retry, reason.exc), 0, Exponential())
-        result = result._replace(refusal=examine_error(reason.exc))
+        result = result._replace(refusal=examine_task_error(reason.exc))
         vars(einfo)[REPORT], running.retry = Finished(result, retry=None if running.is_saved else running.retry), None
     elif running is None or running.has_successor:
         vars(einfo)[REPORT] = Finished.of(reason=RETRIED_AS_NEW_JOB)

@@ -37,6 +37,11 @@ class RetryOptions(Protocol):
     def can_be_quarantined(self) -> bool: ...
 
 
+def can_repeat(job_type: RetryOptions) -> bool:
+    """Return whether a handler that has failed may start again without asking for it."""
+    return not (job_type.at_most_once or job_type.no_retry_reason)
+
+
 def forbid_retry(result: AttemptResult, job_type: RetryOptions | None) -> AttemptResult:
     """Return a dead letter if ``result`` would run the job again and its type forbids that, and otherwise ``result``.
 

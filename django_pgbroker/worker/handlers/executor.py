@@ -22,9 +22,9 @@ from django_pgbroker.domain.attempt_results import (
     decide_after_stop,
     record_error,
 )
-from django_pgbroker.domain.directives import Directive, Retry, TransactionEnded
+from django_pgbroker.domain.directives import Directive, TransactionEnded
 from django_pgbroker.domain.errors import EncryptionKeyUnavailable
-from django_pgbroker.domain.failures.no_retry import asks_for_retry, forbid_retry, refuse_repeat
+from django_pgbroker.domain.failures.no_retry import asks_for_retry, can_repeat, forbid_retry, refuse_repeat
 from django_pgbroker.domain.failures.tracebacks import walk_leaves
 from django_pgbroker.domain.names import is_delivery
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
@@ -35,7 +35,7 @@ from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.registry import JobType, choose_retry_policy, registry
 from django_pgbroker.runtime.payloads import has_secrets, load_arguments
 from django_pgbroker.runtime.redaction import redacting
-from django_pgbroker.runtime.refusals import examine_error
+from django_pgbroker.runtime.refusals import examine_error, examine_task_error
 from django_pgbroker.runtime.running_job import enter_job
 from django_pgbroker.runtime.session_limits import find_exceeded, limit_sessions
 from django_pgbroker.runtime.tracing import find_tracer
@@ -120,7 +120,7 @@ class Executor:
         self._chain = load_chain()
         self._tracer = find_tracer()
         self._key_waits = KeyWaits()
-        self.connection_waits = ConnectionWaits()
+        self.connection_waits = ConnectionWaits(directory)
         self._arguments = ArgumentLoader(directory, _load_arguments)
         #: The fencing tokens of the jobs whose arguments have just failed to load, so that no handler has started.
         self._unstarted: set[int] = set()
@@ -209,15 +209,16 @@ class Executor:
 
     @contextmanager
     def _waiting_if_stopped(self, claim: ClaimedJob, doubt: DatabaseRefusal) -> Iterator[None]:
-        """A test can outlast the job's timeout, which must not cost an attempt."""
+        """A test can outlast the job's timeout, which only costs an attempt if the database is merely slow."""
         try:
             yield
         except (JobStopped, CancelledError):
+            if self.connection_waits.outages.has_ended(doubt):
+                raise
             self._wait(claim, self.connection_waits.note(claim, doubt))
 
     def _wait(self, claim: ClaimedJob, refusal: DatabaseRefusal) -> NoReturn:
-        about = self._directory.identify(claim)
-        raise NotStarted(self.connection_waits.postpone(about, claim, refusal, has_started=False))
+        raise NotStarted(self.connection_waits.postpone(claim, refusal, has_started=False))
 
     def _refuse_repeat(self, job_type: JobType, claim: ClaimedJob) -> None:
         if refusal := refuse_repeat(claim, job_type):
@@ -362,7 +363,7 @@ class Executor:
         self, job_type: JobType, claim: ClaimedJob, error: BaseException, run_microseconds: int
     ) -> AttemptResult:
         has_started = claim.lease_token not in self._unstarted and type(error) is not DatabaseNeeded
-        may_repeat = not has_started or not (job_type.at_most_once or job_type.no_retry_reason)
+        may_repeat = not has_started or can_repeat(job_type)
         self._unstarted.discard(claim.lease_token)
         try:
             clean_up_connections(error, closes_all=self._is_forced(claim))
@@ -372,15 +373,11 @@ class Executor:
                 return self._key_waits.postpone(self._directory.identify(claim), claim, str(error))
             may_repeat = may_repeat or asks_for_retry(error, job_type.error_rules)
             cause = (error.__cause__ or error) if type(error) is DatabaseNeeded else error
-            # A Celery task's retry stands, but the next tasks needn't use theirs up.
-            is_retried_task = type(error) is Retry and job_type.no_retry_reason
-            if refusal := examine_error((error.__cause__ or error) if is_retried_task else cause):
-                refusal = self.connection_waits.note(claim, refusal)
-                if may_repeat and all(
-                    type(each) is not JobStopped and examine_error(each) for each in walk_leaves(cause)
-                ):
-                    about = self._directory.identify(claim)
-                    return self.connection_waits.postpone(about, claim, refusal, has_started=has_started)
+            if refusal := examine_task_error(cause) if job_type.no_retry_reason else examine_error(cause):
+                refusal = self.connection_waits.note(claim, refusal, is_lost=not may_repeat)
+                # A timeout or a shutdown during a login keeps its own outcome.
+                if may_repeat and isinstance(cause, Exception) and all(map(examine_error, walk_leaves(cause))):
+                    return self.connection_waits.postpone(claim, refusal, has_started=has_started)
             result = self._classify_error(job_type, claim, error, run_microseconds)._replace(refusal=refusal)
         except BaseException as broken:
             error = broken

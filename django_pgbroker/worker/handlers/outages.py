@@ -42,7 +42,7 @@ class Outage:
         with suppress(Exception):
             connections.close_all()
         if refusal and refusal.key == self.refusal.key:
-            self.refusal = refusal.including(*self.refusal.job_types)
+            self.refusal = refusal.after(self.refusal)
         self.is_over, self._retest_at = refusal is None, time.monotonic() + _RETEST_SECONDS
 
 
@@ -51,16 +51,19 @@ class Outages:
 
     def __init__(self) -> None:
         self._changing = threading.Lock()
-        self._all: list[Outage] = []
+        self._latest: dict[object, Outage] = {}
 
     def add(self, refusal: DatabaseRefusal) -> None:
         """A test that has already begun says nothing about this refusal, so it replaces the earlier outage."""
         if refusal.alias is None:
             return
         with self._changing:
-            same = [each for each in self._all if each.refusal.key == refusal.key]
-            known = [job_type for each in same for job_type in each.refusal.job_types]
-            self._all = [*(each for each in self._all if each not in same), Outage(refusal.including(*known))]
+            if (earlier := self._latest.get(refusal.key)) and not earlier.is_over:
+                refusal = refusal.after(earlier.refusal)
+            self._latest = {**self._latest, refusal.key: Outage(refusal)}
 
     def list_current(self) -> list[Outage]:
-        return [each for each in self._all if not each.is_over]
+        return [each for each in self._latest.values() if not each.is_over]
+
+    def has_ended(self, refusal: DatabaseRefusal) -> bool:
+        return (outage := self._latest.get(refusal.key)) is not None and outage.is_over

@@ -11,6 +11,7 @@ from django.db import connections
 from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import REASON_LIMIT
 from django_pgbroker.domain.directives import Snooze
+from django_pgbroker.domain.failures.no_retry import can_repeat
 from django_pgbroker.domain.internal_headers import REFUSAL_HEADER
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.payload import sanitise_text
@@ -18,7 +19,9 @@ from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.refusals import DatabaseRefusal, Refused
 from django_pgbroker.domain.sensitive import WAITING_FOR_KEY
 from django_pgbroker.domain.states import WAITING_FOR_CONNECTION, JobState, Outcome, OutcomeCause
-from django_pgbroker.runtime.refusals import identify_type, try_again
+from django_pgbroker.runtime.alias_users import identify_type
+from django_pgbroker.runtime.refusals import try_again
+from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.handlers.outages import Outage, Outages
 
 #: How long the job keeps its slot. Otherwise the slots without a connection would take most jobs, and fail them fast.
@@ -31,6 +34,10 @@ _SHORT_PAUSE_SECONDS = 0.05
 _MIN_DELAY_SECONDS = 1.0
 _WAIT_FACTOR, _MAX_DELAY_SECONDS = 1.2, 60.0
 _REPEAT_FACTOR, _MAX_REPEAT_DELAY_SECONDS = 3.0, 300.0
+
+#: A new worker doesn't know which job types need a database. Once this many have lost a job to a refused login, all
+#: types wait whose jobs can't be repeated.
+_MAX_LOST_TYPES = 3
 
 #: Both delays have reached their maximum by then.
 _MAX_COUNT = 50
@@ -68,14 +75,18 @@ class KeyWaits:
 class ConnectionWaits:
     """Postpone the jobs that a database has refused or would refuse, and log ``event`` at most once a minute."""
 
-    def __init__(self, event: str = "job.connection_unavailable") -> None:
+    def __init__(self, directory: Directory, event: str = "job.connection_unavailable") -> None:
         self.outages = Outages()
+        self._directory = directory
         self._event = event
         self._logged_at = -math.inf
 
-    def note(self, claim: ClaimedJob, refusal: DatabaseRefusal) -> DatabaseRefusal:
+    def note(self, claim: ClaimedJob, refusal: DatabaseRefusal, *, is_lost: bool = False) -> DatabaseRefusal:
         """Keep the next jobs of this type from starting until the database works."""
-        self.outages.add(refusal := refusal.including(identify_type(claim)))
+        job_type = identify_type(claim)
+        if is_lost and refusal.refused is Refused.LOGIN and not refusal.applies_to(job_type):
+            refusal = refusal._replace(lost_types=frozenset([job_type]))
+        self.outages.add(refusal := refusal.including(job_type))
         return refusal
 
     def list_outages(self, claim: ClaimedJob) -> list[Outage]:
@@ -86,7 +97,12 @@ class ConnectionWaits:
         return [
             each
             for each in outages
-            if each.refusal.applies_to(identify_type(claim)) or (earlier and earlier.key == each.refusal.key)
+            if each.refusal.applies_to(identify_type(claim))
+            or (earlier and earlier.key == each.refusal.key)
+            or (
+                len(each.refusal.lost_types) >= _MAX_LOST_TYPES
+                and not can_repeat(self._directory.job_types[claim.job_type_id])
+            )
         ]
 
     def list_doubts(self, claim: ClaimedJob) -> list[DatabaseRefusal]:
@@ -111,11 +127,9 @@ class ConnectionWaits:
                 return self.note(claim, refusal)
         return None
 
-    def postpone(
-        self, about: JobIdentity, claim: ClaimedJob, refusal: DatabaseRefusal, *, has_started: bool
-    ) -> AttemptResult:
+    def postpone(self, claim: ClaimedJob, refusal: DatabaseRefusal, *, has_started: bool) -> AttemptResult:
         """Return the job's outcome. Its run time is the pause, so that the worker doesn't prefetch many such jobs."""
-        self._log(about, refusal)
+        self._log(self._directory.identify(claim), refusal)
         _, runs, waits = _read_header(claim)
         delay = min(_MIN_DELAY_SECONDS * _WAIT_FACTOR**waits, _MAX_DELAY_SECONDS)
         if has_started:

@@ -105,7 +105,7 @@ class CeleryPool:
         self._succeeded: list[ClaimedJob] = []
         self._borrow = session.connections.borrow
         self._report_at = self._offers_expire_at = 0.0
-        self._connection_waits = ConnectionWaits("celery.delivery_failed")
+        self._connection_waits = ConnectionWaits(session.directory, "celery.delivery_failed")
         #: The outcomes of postponed tasks, each with the time until which it keeps a slot.
         self._postponed: deque[tuple[float, AttemptResult]] = deque()
         self._is_failing = self._is_closed = self._has_worker_exited = False
@@ -292,8 +292,7 @@ class CeleryPool:
             if self._has_worker_exited or not self._may_begin(claim) or self._job_link.find_stop(claim.lease_token):
                 self._results.append(release(claim))
             elif refusal := self._find_refusal(claim):
-                about = self._directory.identify(claim)
-                result = self._connection_waits.postpone(about, claim, refusal, has_started=False)
+                result = self._connection_waits.postpone(claim, refusal, has_started=False)
                 self._postponed.append((time.monotonic() + pause_seconds(result), result))
             else:
                 claims.append(claim)
@@ -369,7 +368,7 @@ class CeleryPool:
             # Celery has logged the error, and a second one would reach the project's error tracker too.
             log_outcome(self._directory.identify(claim), claim, result, is_muted=finished.is_reported)
         if result.refusal:
-            self._connection_waits.note(claim, result.refusal)
+            self._connection_waits.note(claim, result.refusal, is_lost=result.next_state.is_finished)
         if finished.retry:
             self._job_link.mark_has_steps(claim.id, claim.lease_token)
             self._retries.append((claim, json.dumps(make_cursor(claim, {}, finished.retry)), result))
