@@ -179,6 +179,7 @@ def make_params(tables: Tables, held: list[ClaimedJob], done: list[ClaimedJob]) 
             "ids": ids, "tokens": tokens, "job_type_ids": array_of_integers([tables.job_rows.job_type]), "hold_lock": 1,
         },
         "omit_history": {},
+        "set_job_headers": {"ids": ids, "tokens": tokens, "name": "a", "headers": array_of_texts("1" for _ in each)},
         "release_dependents": {"ids": array_of_integers(sorted(claim.id for claim in done)), "most": 2_000},
         "renew_leases": {
             "ids": ids, "tokens": tokens, "begun": array_of_booleans(True for _ in each), "lease_seconds": 60.0,
