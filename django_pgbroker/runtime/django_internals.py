@@ -37,6 +37,12 @@ def savepoint_ids(connection: Any) -> set[str | None]:
     return set(connection.savepoint_ids)
 
 
+def transaction_block(connection: Any) -> object | None:
+    """Return the ``atomic()`` block that has begun the open transaction, and will end it."""
+    blocks = atomic_blocks(connection)
+    return blocks[0] if blocks and connection.commit_on_exit else None
+
+
 def commits_on_exit(connection: Any) -> bool:
     """Return whether leaving the innermost ``atomic()`` block commits the transaction."""
     return bool(connection.commit_on_exit) and not savepoint_ids(connection)

@@ -29,7 +29,7 @@ _READS_NO_ROWS = re.compile(
 )
 
 _BEGINS = re.compile(COMMENTS + r"(?:begin|start)\b", re.IGNORECASE | re.DOTALL)
-_QUOTED = re.compile(r"""'[^']*'|"[^"]*"|(\$\w*\$).*?\1|--[^\n]*|/\*.*?\*/""", re.DOTALL)
+_QUOTED = re.compile(r"""\b[eE]'(?:[^'\\]|\\.|'')*+'|'[^']*'|"[^"]*"|(\$\w*\$).*?\1|--[^\n]*|/\*.*?\*/""", re.DOTALL)
 
 _sources: list[Source] = []
 
@@ -134,11 +134,11 @@ def _execute_named(execute: Callable[..., Any], query: Any, params: Any, many: b
 def _list_statements(connection: psycopg.Connection[Any], query: Any) -> tuple[str, ...]:
     """Return the statements that must run before ``query``, in its transaction."""
     statements: tuple[str, ...] = ()
-    if connection.pgconn.transaction_status != TransactionStatus.INERROR:
-        text = _read_text(connection, query)
-        for source in _sources:
-            statements += source(connection, text)
-    return statements
+    text = _read_text(connection, query)
+    for source in _sources:
+        statements += source(connection, text)
+    # A failed transaction would refuse them, but the sources must see its rollback.
+    return () if connection.pgconn.transaction_status == TransactionStatus.INERROR else statements
 
 
 def _read_text(connection: psycopg.Connection[Any], query: Any) -> str:

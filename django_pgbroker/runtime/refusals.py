@@ -11,6 +11,7 @@ from types import FrameType
 from typing import Any
 
 import psycopg
+from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
@@ -132,6 +133,8 @@ def _explain_unopened(frame: FrameType, error: BaseException) -> tuple[Any, ...]
         alias = next(filter(_try_login, dict.fromkeys([DEFAULT_DB_ALIAS, *get_settings().databases])), None)
     else:
         alias = _find_alias(wrapper, frame.f_locals.get("conn_params"))
+        if alias and wrapper is not connections[alias] and issubclass(type(error), ImproperlyConfigured):
+            return None  # The handler has made an invalid copy.
     if alias and alias in connection_pools(connections[alias]) and is_out_of_connections(error):
         error = _try_login(alias) or error  # Django's pool reports the same timeout if it can't connect.
     if is_out_of_connections(error):
@@ -181,7 +184,7 @@ def _find_alias(wrapper: BaseDatabaseWrapper, params: Any = None) -> str | None:
     if wrapper.alias not in connections:
         return None
     usual = connections[wrapper.alias]
-    if any(wrapper.settings_dict.get(key) != usual.settings_dict[key] for key in ("NAME", "HOST", "PORT", "OPTIONS")):
+    if any(wrapper.settings_dict.get(key) != usual.settings_dict[key] for key in ("NAME", "HOST", "PORT")):
         return None
     with suppress(Exception):
         name = params["dbname"]

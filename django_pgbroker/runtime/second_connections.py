@@ -3,18 +3,20 @@
 A caller that holds a connection of a full pool could otherwise wait for others that do the same.
 """
 
-import threading
+import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future, InvalidStateError, wait
 from contextlib import AbstractContextManager, suppress
 
 from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 #: The wait for a pool. It is short, because a worker's heartbeats may be waiting for the same pool.
 WAIT_SECONDS = 2.0
 
 #: The extra time for a login, which can be slow without any shortage. PgBouncer only makes the first query wait.
 _LOGIN_SECONDS = 5.0
+_CHECK_SECONDS = 0.05
 
 
 class NoSecondConnection(Exception):
@@ -30,20 +32,17 @@ def call_on_second_connection[C, T](
     """Return the result of ``function`` inside ``connecting``. ``start`` passes a call to the other thread.
 
     Raises:
-        NoSecondConnection: Connecting to the aliases or entering ``connecting`` failed, or took too long.
+        NoSecondConnection: Entering ``connecting``, which connects to the aliases, failed or took too long.
     """
     future: Future[T] = Future()
     logins = [alias for alias in aliases if not connections[alias].settings_dict["OPTIONS"].get("pool")]
-    logged_in = threading.Event()
-    future.add_done_callback(lambda _: logged_in.set())
+    wrappers: list[BaseDatabaseWrapper] = []
 
     def run() -> None:
         if future.cancelled():
             return
         try:
-            for alias in logins:
-                connections[alias].ensure_connection()
-            logged_in.set()
+            wrappers.extend(connections[alias] for alias in logins)
             with connecting as connection:
                 if not future.set_running_or_notify_cancel():
                     return
@@ -55,7 +54,10 @@ def call_on_second_connection[C, T](
 
     start(run)
     try:
-        logged_in.wait(_LOGIN_SECONDS if logins else 0)
+        # Django's connect() goes on to run queries after the login, such as one for the time zone.
+        deadline = time.monotonic() + (_LOGIN_SECONDS if logins else 0)
+        while not (future.done() or any(each.connection for each in wrappers)) and time.monotonic() < deadline:
+            wait([future], _CHECK_SECONDS)
         wait([future], WAIT_SECONDS)
     finally:
         future.cancel()

@@ -14,7 +14,7 @@ from psycopg.pq import PipelineStatus, TransactionStatus
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.cursor_wrappers import COMMENTS
-from django_pgbroker.runtime.django_internals import commit_callbacks
+from django_pgbroker.runtime.django_internals import commit_callbacks, transaction_block
 from django_pgbroker.runtime.local_settings import begins_transaction, reads_no_rows, runs_alone, split_statements
 from django_pgbroker.runtime.poolers import is_direct, read_process_id
 from django_pgbroker.store.gateway import run_directly
@@ -75,38 +75,40 @@ class TenantSession:
         self._is_clear = False
         self.end_transaction()
 
+    def end_transaction(self) -> None:
+        #: Whether the transaction has acted for an active tenant, so that each query must replace the values.
+        self.has_had_tenant = False
+        #: If the transaction began in a clear session, its ``atomic()`` block and Django's list of commit callbacks.
+        self._clear_block: object = None
+        self._callbacks: object = None
+        self._is_marked = self._has_only_set = False
+
     def attach(self, wrapper: BaseDatabaseWrapper) -> None:
         """Begin to serve a request, or a pool's next user. The previous one may have bypassed Django's cursors."""
         self._wrapper, self._is_clear = ref(wrapper), False
         if get_settings().is_pooled(wrapper.alias):
             self._is_own = False
-
-    def end_transaction(self) -> None:
-        #: Whether the transaction has acted for an active tenant, so that each query must replace the values.
-        self.has_had_tenant = False
-        #: If the transaction began in a clear session, ``autocommit`` and Django's commit callbacks at that time.
-        self._began_clear_with: bool | None = None
-        self._callbacks: object = None
-        self._is_marked = self._has_only_set = False
+        if not wrapper.in_atomic_block:
+            self._clear_block = None
 
     def list_statements(self, connection: psycopg.Connection[Any], text: str) -> tuple[str, ...]:
         """Return the statements that must precede a query without a tenant. This may clear the session instead."""
         if self._clear(connection):
-            if not connection.autocommit or begins_transaction(text):
-                self._began_clear_with, self._callbacks = connection.autocommit, self._find_callbacks()
-            return ()
-        if self._began_clear(connection) or (self._is_clear and _only_reads(text)):
+            self._clear_block, self._callbacks = self._identify_transaction()
+            if connection.autocommit and not begins_transaction(text):
+                return ()
+        if self._began_clear() or (self._is_clear and _only_reads(text)):
             return ()
         return self._list_hiding(connection, text)
 
     def note(self, text: str) -> None:
         """Call this for every query, after choosing its statements."""
         self._is_clear = self._is_clear and _only_reads(text)
-        for each in split_statements(text) if self._is_marked or self._began_clear_with is not None else ():
+        for each in split_statements(text) if self._is_marked or self._clear_block else ():
             if _ROLLS_BACK_SAVEPOINT.match(each):
                 self._callbacks, self._has_only_set = None, False
             elif _EXPOSES_SESSION.match(each):
-                self._began_clear_with, self._is_marked = None, False
+                self._clear_block, self._is_marked = None, False
 
     def _list_hiding(self, connection: psycopg.Connection[Any], text: str) -> tuple[str, ...]:
         if runs_alone(connection) and _MAY_COMMIT.match(text):
@@ -123,17 +125,19 @@ class TenantSession:
         self._has_only_set = only_sets
         return _HIDE_AND_MARK if self._is_marked else _HIDE
 
-    def _began_clear(self, connection: psycopg.Connection[Any]) -> bool:
-        """psycopg can end a transaction and begin the next without a cursor, but Django's callbacks change."""
-        if self._callbacks is None:  # They also do after a rollback to a savepoint.
-            self._callbacks = self._find_callbacks()
-        if self._callbacks is not self._find_callbacks():
-            self._began_clear_with = None
-        return self._began_clear_with == connection.autocommit
+    def _began_clear(self) -> bool:
+        """psycopg can end a transaction and begin the next without a cursor, so only Django's own are trusted."""
+        block, callbacks = self._identify_transaction()
+        if self._callbacks is None:  # A rollback to a savepoint replaces the list too.
+            self._callbacks = callbacks
+        if block is not self._clear_block or callbacks is not self._callbacks:
+            self._clear_block = None
+        return self._clear_block is not None
 
-    def _find_callbacks(self) -> object:
+    def _identify_transaction(self) -> tuple[object, object]:
+        """The block isn't enough, because a decorator uses the same for each call."""
         wrapper = self._wrapper and self._wrapper()
-        return wrapper and commit_callbacks(wrapper)
+        return (transaction_block(wrapper), commit_callbacks(wrapper)) if wrapper else (None, None)
 
     def _clear(self, connection: psycopg.Connection[Any]) -> bool:
         """Return whether the session is clear now. Inside a transaction, a rollback would undo that."""

@@ -1,12 +1,14 @@
 """Jobs and tasks finish although each slot holds a connection of a pool that has no more."""
 
 import pytest
+from django.db import connection, transaction
 
 from django_pgbroker import JobState, enqueue
 from django_pgbroker.models import ArchivedJob, Execution, Job
+from django_pgbroker.runtime import second_connections
 from tests.celery_worker.workers import final_state
 from tests.maintenance.waiting import wait_until
-from tests.pgbouncer.conftest import start_bouncer
+from tests.pgbouncer.conftest import routed_through, start_bouncer
 from tests.row_level_security.roles import run_sql
 from tests.worker_processes.processes import database_of_this_run
 
@@ -64,3 +66,15 @@ def test_a_task_fails_if_its_deferred_message_cannot_be_sent(site, start_bouncer
     for action in ("retry that can't be sent", "replacement that can't be sent"):
         result = site.send("in_full_pool", action, 1, queue="theirs")
         assert (final_state(result), result.state) == (JobState.DEAD, "FAILURE")
+
+
+@pytest.mark.usefixtures("start_workers")
+def test_djangos_setup_of_a_connection_does_not_count_as_a_slow_login(start_bouncer, monkeypatch):
+    monkeypatch.setattr(second_connections, "_LOGIN_SECONDS", 600)
+    [(role,)] = run_sql("select current_user")
+    with routed_through(bouncer := start_bouncer(1)):
+        connection.settings_dict["OPTIONS"]["assume_role"] = role
+        with transaction.atomic():
+            enqueue("trouble.free", queue="new")
+            wait_until(bouncer.count_waiting, "the second connection is still waiting")
+        assert Job.objects.count() == 1

@@ -170,13 +170,13 @@ def test_a_new_child_process_knows_of_the_outage(site, start, failing, send):
     assert read_endings(site, handles) == {"a": FAILED, "b": RAN_ONCE, "c": RAN_ONCE}
 
 
-@pytest.mark.parametrize("kind", ["ours", "theirs"])
-def test_a_new_worker_loses_the_tasks_of_few_types(site, start, failing, send, kind):
-    start(kind)
-    with failing("login", "default"):
-        handles = {name: send(kind, name, task=f"write_{name}") for name in "012345"}
+@pytest.mark.parametrize(("alias", "endings"), [("jobs", {FAILED: 3, RAN_ONCE: 3}), ("default", {FAILED: 6})])
+def test_unknown_task_types_only_wait_for_the_queues_own_database(site, start, failing, send, *, alias, endings):
+    start("theirs")
+    with failing("login", alias):
+        handles = {name: send("theirs", name, alias, f"write_{name}") for name in "012345"}
         wait_for_claims(handles.values())
-    assert Counter(read_endings(site, handles).values()) == {FAILED: 3, RAN_ONCE: 3}
+    assert Counter(read_endings(site, handles).values()) == endings
 
 
 @pytest.mark.parametrize("kind", ["ours", "theirs"])

@@ -200,7 +200,7 @@ def test_the_test_runner_marks_a_serialized_database():
 
 def test_a_traceback_shows_the_alias_that_failed(transactional_db):
     wrapper = connections["default"].copy()
-    wrapper.settings_dict["USER"] = "no such role"
+    wrapper.settings_dict |= {"USER": "no such role", "OPTIONS": {"application_name": "audit"}}
     with pytest.raises(DatabaseError) as login:
         wrapper.ensure_connection()
     with pytest.raises(DatabaseError) as write, wrapping_database_errors("write"):

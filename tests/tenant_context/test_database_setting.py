@@ -228,7 +228,26 @@ def begun_by_psycopg():
         yield
 
 
-BLOCKS = [nullcontext, transaction.atomic, raw_transaction, sql_transaction, begun_by_a_wrapper, begun_by_psycopg]
+@contextmanager
+def ending_with_a_rollback():
+    with transaction.atomic():
+        yield
+        transaction.savepoint_rollback(connection.savepoint())
+
+
+@contextmanager
+def without_autocommit(inner=nullcontext):
+    transaction.set_autocommit(False)
+    with inner():
+        yield
+    transaction.commit()
+    transaction.set_autocommit(True)
+
+
+BLOCKS = [
+    nullcontext, transaction.atomic, raw_transaction, sql_transaction, begun_by_a_wrapper, begun_by_psycopg,
+    ending_with_a_rollback, without_autocommit, partial(without_autocommit, raw_transaction),
+]  # fmt: skip
 
 
 @pytest.mark.parametrize(
@@ -257,6 +276,13 @@ def test_set_without_local_is_ignored_in_its_own_transaction(functions, block):
     with block():
         run_sql("select now()")
         run_sql("set pgbroker.tenants = '*'")
+        assert read_seen() == ""
+
+
+def test_a_commit_inside_a_string_ends_the_transactions_tenant(wrapper, functions):
+    with transaction.atomic():
+        run_sql("select pg_temp.act_as(false)")
+        wrapper.connection.execute(r"select E'it\'s'; commit; begin; select 'x'", prepare=False)
         assert read_seen() == ""
 
 
@@ -291,6 +317,8 @@ def test_a_function_can_set_the_tenant_of_a_transaction(functions, left_over, bl
             if connection.in_atomic_block:
                 with transaction.atomic():
                     transaction.set_rollback(True)
+                with suppress(DataError), transaction.atomic():
+                    run_sql("select 1 / 0")
             assert read_seen() == "globex"
 
 

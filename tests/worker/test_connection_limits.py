@@ -436,6 +436,7 @@ def test_jobs_wait_while_their_login_is_refused(declare, refuse_logins, start, c
     "how",
     [
         "unknown database",
+        "invalid copy",
         "switched",
         "own write",
         "enqueue",
@@ -449,15 +450,17 @@ def test_a_handlers_own_failure_is_not_waited_for(declare, start, refuse_logins,
     successor = declare("tests.successor", queue="other")(lambda: None)
     successor.enqueue().cancel()
 
+    changes = {"unknown database": {"NAME": "misspelled"}, "invalid copy": {"OPTIONS": {"isolation_level": "none"}}}
+
     def receive(**_):
         if current_job():
             raise OperationalError
 
     @declare(max_attempts=1)
     def run():
-        if how == "unknown database":
+        if how in changes:
             wrapper = connections["default"].copy()
-            wrapper.settings_dict["NAME"] = "misspelled"
+            wrapper.settings_dict |= changes[how]
             wrapper.ensure_connection()
         if how == "unrelated error":
             refuse_logins(True)

@@ -35,8 +35,8 @@ _MIN_DELAY_SECONDS = 1.0
 _WAIT_FACTOR, _MAX_DELAY_SECONDS = 1.2, 60.0
 _REPEAT_FACTOR, _MAX_REPEAT_DELAY_SECONDS = 3.0, 300.0
 
-#: A new worker doesn't know which job types need a database. Once this many have lost a job to a refused login, all
-#: types wait whose jobs can't be repeated.
+#: A new worker doesn't know which job types need a database. Once this many have lost a job because the queue's
+#: own database refuses logins, all types wait whose jobs can't be repeated.
 _MAX_LOST_TYPES = 3
 
 #: Both delays have reached their maximum by then.
@@ -84,7 +84,8 @@ class ConnectionWaits:
     def note(self, claim: ClaimedJob, refusal: DatabaseRefusal, *, is_lost: bool = False) -> DatabaseRefusal:
         """Keep the next jobs of this type from starting until the database works."""
         job_type = identify_type(claim)
-        if is_lost and refusal.refused is Refused.LOGIN and not refusal.applies_to(job_type):
+        is_own_login = refusal.refused is Refused.LOGIN and refusal.alias == self._directory.database
+        if is_lost and is_own_login and not refusal.applies_to(job_type):
             refusal = refusal._replace(lost_types=frozenset([job_type]))
         self.outages.add(refusal := refusal.including(job_type))
         return refusal
