@@ -14,6 +14,7 @@ import psycopg
 from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg import sql
 from psycopg.pq import PipelineStatus, TransactionStatus
+from psycopg.rows import tuple_row
 
 from django_pgbroker.cursor_wrappers import COMMENTS
 
@@ -65,6 +66,10 @@ def send_local_settings(wrapper: BaseDatabaseWrapper) -> None:
     if _execute_named not in wrapper.execute_wrappers:
         # Insert it at the start, because execute_wrapper() removes the last entry when its block ends.
         wrapper.execute_wrappers.insert(0, _execute_named)
+
+
+def bypasses_sources(cursor: psycopg.Cursor[Any]) -> bool:
+    return not isinstance(cursor, _Cursor)
 
 
 @cache
@@ -152,5 +157,5 @@ def _running_first(connection: psycopg.Connection[Any], statements: tuple[str, .
     is_pipelined = connection.pgconn.pipeline_status != PipelineStatus.OFF
     with connection.transaction() if statements and runs_alone(connection) else nullcontext():
         for each in statements if is_pipelined or not statements else ["".join(statements)]:
-            psycopg.Cursor(connection).execute(each, prepare=False)
+            psycopg.Cursor(connection, row_factory=tuple_row).execute(each, prepare=False)
         yield

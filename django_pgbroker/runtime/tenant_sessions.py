@@ -5,17 +5,25 @@ Behind a pooler, any transaction can get another session, so each query carries 
 """
 
 import re
+from functools import partial
 from typing import Any
 from weakref import WeakKeyDictionary, ref
 
 import psycopg
 from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.pq import PipelineStatus, TransactionStatus
+from psycopg.rows import RowFactory, RowMaker
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.cursor_wrappers import COMMENTS
 from django_pgbroker.runtime.django_internals import commit_callbacks, transaction_block
-from django_pgbroker.runtime.local_settings import begins_transaction, reads_no_rows, runs_alone, split_statements
+from django_pgbroker.runtime.local_settings import (
+    begins_transaction,
+    bypasses_sources,
+    reads_no_rows,
+    runs_alone,
+    split_statements,
+)
 from django_pgbroker.runtime.poolers import is_direct, read_process_id
 from django_pgbroker.store.gateway import run_directly
 
@@ -37,6 +45,7 @@ _FLAGS = re.IGNORECASE | re.DOTALL
 
 #: ``_HIDE_UNLESS_MARKED`` would take the snapshot before the lock.
 _LOCKS = re.compile(COMMENTS + r"lock\b[^;]*;?\s*", _FLAGS)
+_MAY_NAME_TENANT = re.compile(r"set_config|set\s+local\s+\"?pgbroker", _FLAGS)
 _SETS_LOCALLY = re.compile(r"set\s+local\s+\"?pgbroker\.tenant", _FLAGS)
 
 #: These can commit, unless another statement shares their transaction.
@@ -81,10 +90,10 @@ class TenantSession:
         #: If the transaction began in a clear session, its ``atomic()`` block and Django's list of commit callbacks.
         self._clear_block: object = None
         self._callbacks: object = None
-        self._is_marked = self._has_only_set = False
+        self._is_marked = self._has_only_set = self._has_named_tenant = False
 
     def attach(self, wrapper: BaseDatabaseWrapper) -> None:
-        """Begin to serve a request, or a pool's next user. The previous one may have bypassed Django's cursors."""
+        """Begin to serve a request, or a pool's next user. The previous one may have set a tenant unnoticed."""
         self._wrapper, self._is_clear = ref(wrapper), False
         if get_settings().is_pooled(wrapper.alias):
             self._is_own = False
@@ -104,11 +113,22 @@ class TenantSession:
     def note(self, text: str) -> None:
         """Call this for every query, after choosing its statements."""
         self._is_clear = self._is_clear and _only_reads(text)
-        for each in split_statements(text) if self._is_marked or self._clear_block else ():
+        if not (self._is_marked or self._clear_block):
+            return
+        self._has_named_tenant = self._has_named_tenant or bool(_MAY_NAME_TENANT.search(text))
+        for each in split_statements(text):
             if _ROLLS_BACK_SAVEPOINT.match(each):
                 self._callbacks, self._has_only_set = None, False
             elif _EXPOSES_SESSION.match(each):
                 self._clear_block, self._is_marked = None, False
+
+    def watch_result(self, row_factory: RowFactory[Any], cursor: psycopg.Cursor[Any]) -> RowMaker[Any]:
+        """psycopg calls a connection's row factory for each result, also on cursors whose queries we don't see."""
+        if bypasses_sources(cursor):
+            self._is_clear = False
+            if cursor.pgresult and cursor.pgresult.command_status == b"SET" and not self._has_named_tenant:
+                self._clear_block, self._is_marked = None, False
+        return row_factory(cursor)
 
     def _list_hiding(self, connection: psycopg.Connection[Any], text: str) -> tuple[str, ...]:
         if runs_alone(connection) and _MAY_COMMIT.match(text):
@@ -162,7 +182,10 @@ _sessions: WeakKeyDictionary[psycopg.Connection[Any], TenantSession] = WeakKeyDi
 
 
 def find_session(connection: psycopg.Connection[Any]) -> TenantSession:
-    return _sessions.get(connection) or _sessions.setdefault(connection, TenantSession())
+    if (session := _sessions.get(connection)) is None:
+        session = _sessions[connection] = TenantSession()
+        connection.row_factory = partial(session.watch_result, connection.row_factory)
+    return session
 
 
 def _only_reads(text: str) -> bool:

@@ -297,10 +297,26 @@ def test_a_value_from_the_login_is_ignored_after_a_reset(wrapper):
             assert read_setting() == ""
 
 
-def test_a_value_that_bypassed_djangos_cursors_does_not_reach_the_next_request(wrapper, functions):
+@pytest.mark.parametrize("block", BLOCKS)
+def test_a_value_from_a_plain_cursor_is_ignored(wrapper, functions, block):
+    with block():
+        read_seen()
+        psycopg.Cursor(wrapper.connection).execute("set pgbroker.tenants = '*'")
+        assert read_seen() == ""
+    assert read_seen() == ""
+
+
+def test_a_plain_cursor_leaves_the_transactions_own_tenant(wrapper, functions):
+    with transaction.atomic():
+        run_sql("set local pgbroker.tenant = 'globex'")
+        psycopg.Cursor(wrapper.connection).execute("set local work_mem = '5MB'")
+        assert read_seen() == "globex"
+
+
+def test_a_value_that_was_set_unnoticed_does_not_reach_the_next_request(wrapper, functions):
     wrapper.close_at = None
     read_seen()
-    psycopg.Cursor(wrapper.connection).execute("set pgbroker.tenants = '*'")
+    wrapper.connection.pgconn.exec_(b"set pgbroker.tenants = '*'")
     request_started.send(None)
     assert read_seen() == ""
 
