@@ -76,6 +76,7 @@ class TenantSession:
 
     def __init__(self) -> None:
         self._wrapper: ref[BaseDatabaseWrapper] | None = None
+        self._alias = ""
         #: Whether no other client gets this session, or ``None`` before the test.
         self._is_own: bool | None = None
         #: The server process that answers reads. Behind Pgpool-II, it may be a standby's.
@@ -95,8 +96,7 @@ class TenantSession:
     def attach(self, wrapper: BaseDatabaseWrapper) -> None:
         """Begin to serve a request, or a pool's next user. The previous one may have set a tenant unnoticed."""
         self._wrapper, self._is_clear = ref(wrapper), False
-        if get_settings().is_pooled(wrapper.alias):
-            self._is_own = False
+        self._alias = wrapper.alias
         if not wrapper.in_atomic_block:
             self._clear_block = None
 
@@ -164,7 +164,7 @@ class TenantSession:
         pgconn = connection.pgconn
         if pgconn.transaction_status != TransactionStatus.IDLE or pgconn.pipeline_status != PipelineStatus.OFF:
             return False
-        if not 0 < pgconn.backend_pid <= _MAX_PROCESS_ID:
+        if get_settings().is_pooled(self._alias) or not 0 < pgconn.backend_pid <= _MAX_PROCESS_ID:
             return False
         if self._is_own is None:
             self._reader_id = read_process_id(connection, before="")
