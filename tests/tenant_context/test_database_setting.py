@@ -3,6 +3,7 @@
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from itertools import product
+from unittest.mock import Mock
 
 import psycopg
 import pytest
@@ -367,6 +368,7 @@ def test_the_projects_queries_stay_as_they_are(wrapper, block):
 @only_own_sessions
 def test_reads_clear_the_session_only_once(wrapper, monkeypatch):
     Group.objects.count()
-    monkeypatch.delattr(tenant_sessions, "read_process_id")
+    monkeypatch.setattr(tenant_sessions, "read_process_id", clear := Mock(wraps=tenant_sessions.read_process_id))
     for _ in range(2):
         assert not Group.objects.filter(id__in=[1, 2], name__iexact="x").exclude(permissions__codename="y").count()
+    assert not clear.called

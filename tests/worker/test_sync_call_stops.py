@@ -6,8 +6,11 @@ import time
 
 import pytest
 from asgiref.sync import sync_to_async
+from django.db import connections
+from psycopg.pq import TransactionStatus
 
 from django_pgbroker.domain.states import Outcome
+from django_pgbroker.runtime.django_connections import transaction_status
 from django_pgbroker.worker.pools import sync_threads
 from tests.maintenance.waiting import wait_until
 from tests.worker.asyncio_pool_harness import TIMED_OUT, make_harness, query_value
@@ -26,6 +29,17 @@ CALLERS = {
 @pytest.fixture(params=CALLERS)
 def call(request):
     return CALLERS[request.param]
+
+
+class LongQuery:
+    def run(self):
+        self._wrapper = connections["default"]
+        query_value("select pg_sleep(600)")
+
+    def wait_until_started(self, rows):
+        """The server can show the query before libpq has marked its connection as busy, which a cancel requires."""
+        wait_until(lambda: rows.one(SLEEPING), "the query starts")
+        wait_until(lambda: transaction_status(self._wrapper) == TransactionStatus.ACTIVE, "its connection is busy")
 
 
 class Spinner:
@@ -107,18 +121,19 @@ def test_a_queued_call_that_starts_as_its_job_ends_does_not_run_on(make_harness,
 
 
 def test_the_query_of_a_call_that_starts_just_after_the_stop_is_cancelled(rows, make_harness, call, connection_check):
+    query = LongQuery()
     is_blocked, may_cancel, (_, may_query) = threading.Event(), threading.Event(), connection_check
 
     async def handler(ctx):
         asyncio.get_running_loop().call_soon(lambda: is_blocked.set() or may_cancel.wait(60))
-        await call(lambda: query_value("select pg_sleep(600)"))
+        await call(query.run)
 
     harness = make_harness(handler)
     harness.give(1)
     assert is_blocked.wait(60)
     harness.stop(1, TIMED_OUT)
     may_query.set()
-    wait_until(lambda: rows.one(SLEEPING), "the query starts")
+    query.wait_until_started(rows)
 
     may_cancel.set()
 
@@ -128,13 +143,14 @@ def test_the_query_of_a_call_that_starts_just_after_the_stop_is_cancelled(rows, 
 
 def test_a_call_gets_one_cancel_request_so_that_its_cleanup_query_is_spared(rows, make_harness, call, monkeypatch):
     """This counts the requests. Whether the query outlasts the interrupt depends on its duration and the versions."""
+    query = LongQuery()
     requests, cleaning, may_end = [], threading.Lock(), threading.Lock()
     cleaning.acquire()
     may_end.acquire()
 
     def work():
         try:
-            query_value("select pg_sleep(600)")
+            query.run()
         finally:
             cleaning.release()
             may_end.acquire(timeout=60)  # Like a query, this holds the interrupt back.
@@ -149,7 +165,7 @@ def test_a_call_gets_one_cancel_request_so_that_its_cleanup_query_is_spared(rows
     cancel = harness.pool._statements.cancel
     monkeypatch.setattr(harness.pool._statements, "cancel", lambda thread: requests.append(cancel(thread)))
     harness.give(1)
-    wait_until(lambda: rows.one(SLEEPING), "the query starts")
+    query.wait_until_started(rows)
 
     harness.stop(1, TIMED_OUT)
 
