@@ -202,20 +202,20 @@ class Executor:
             raise
 
     def _require_databases(self, claim: ClaimedJob) -> None:
-        if doubts := self.connection_waits.list_doubts(claim):
-            with self._waiting_if_stopped(claim, doubts[0]):
-                if refusal := self.connection_waits.test(claim, doubts):
+        if refusals := self.connection_waits.list_refusals(claim):
+            with self._waiting_if_stopped(claim, refusals[0]):
+                if refusal := self.connection_waits.test(claim, refusals):
                     self._wait(claim, refusal)
 
     @contextmanager
-    def _waiting_if_stopped(self, claim: ClaimedJob, doubt: DatabaseRefusal) -> Iterator[None]:
+    def _waiting_if_stopped(self, claim: ClaimedJob, known: DatabaseRefusal) -> Iterator[None]:
         """A test can outlast the job's timeout, which only costs an attempt if the database is merely slow."""
         try:
             yield
         except (JobStopped, CancelledError):
-            if self.connection_waits.outages.has_ended(doubt):
+            if self.connection_waits.outages.has_ended(known):
                 raise
-            self._wait(claim, self.connection_waits.note(claim, doubt))
+            self._wait(claim, self.connection_waits.note(claim, known))
 
     def _wait(self, claim: ClaimedJob, refusal: DatabaseRefusal) -> NoReturn:
         raise NotStarted(self.connection_waits.postpone(claim, refusal, has_started=False))
@@ -549,8 +549,8 @@ class AsyncExecutor(Executor):
 
     async def _aload(self, job_type: JobType, claim: ClaimedJob) -> dict[str, Any]:
         self._refuse_repeat(job_type, claim)
-        if doubts := self.connection_waits.list_doubts(claim):
-            with self._waiting_if_stopped(claim, doubts[0]):
+        if refusals := self.connection_waits.list_refusals(claim):
+            with self._waiting_if_stopped(claim, refusals[0]):
                 await sync_to_async(self._require_databases)(claim)
         try:
             return await self._arguments.aload(job_type, claim)

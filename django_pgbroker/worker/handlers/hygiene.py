@@ -54,7 +54,7 @@ def clean_up_connections(error: BaseException | None = None, *, closes_all: bool
     """
     left_open = []
     if error is not None:
-        examine_error(error)
+        examine_error(error)  # This needs the failed session. The error keeps the result.
     leave_standby(error)
     for wrapper in connections.all(initialized_only=True):
         leave_tenant_schema(wrapper)

@@ -106,25 +106,25 @@ class ConnectionWaits:
             )
         ]
 
-    def list_doubts(self, claim: ClaimedJob) -> list[DatabaseRefusal]:
+    def list_refusals(self, claim: ClaimedJob) -> list[DatabaseRefusal]:
         """Return the refusals to rule out before the job starts, including one that it met on another worker."""
-        doubts = [each.refusal for each in self.list_outages(claim)]
+        refusals = [each.refusal for each in self.list_outages(claim)]
         earlier, _, _ = _read_header(claim)
-        return [*doubts, earlier] if earlier and all(each.key != earlier.key for each in doubts) else doubts
+        return [*refusals, earlier] if earlier and all(each.key != earlier.key for each in refusals) else refusals
 
-    def test(self, claim: ClaimedJob, doubts: list[DatabaseRefusal]) -> DatabaseRefusal | None:
+    def test(self, claim: ClaimedJob, refusals: list[DatabaseRefusal]) -> DatabaseRefusal | None:
         """Return why the job must not start in this thread. Otherwise its handler finds the connections open."""
         _, runs, _ = _read_header(claim)
         outages = {each.refusal.key: each for each in self.list_outages(claim)}
-        for doubt in doubts:
-            assert doubt.alias is not None
+        for known in refusals:
+            assert known.alias is not None
             # An open connection still works, but a handler that was refused a login may need another.
-            is_enough = doubt.refused is Refused.ANOTHER_CONNECTION or (doubt.refused is Refused.LOGIN and not runs)
-            if is_enough and connections[doubt.alias].connection is not None:
+            is_enough = known.refused is Refused.ANOTHER_CONNECTION or (known.refused is Refused.LOGIN and not runs)
+            if is_enough and connections[known.alias].connection is not None:
                 continue
-            if (outage := outages.get(doubt.key)) and not outage.test():
+            if (outage := outages.get(known.key)) and not outage.test():
                 return outage.refusal
-            if refusal := try_again(doubt):
+            if refusal := try_again(known):
                 return self.note(claim, refusal)
         return None
 
