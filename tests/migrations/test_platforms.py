@@ -43,7 +43,7 @@ class Test(TestCase):
 WINDOWS = """
 # These choose their implementation by the real platform.
 import asyncio, concurrent.futures.thread, logging, multiprocessing.connection, random, shutil, subprocess, uuid
-import celery.beat, celery.worker.control
+import billiard.pool, celery.beat, celery.worker.control
 import os, select, selectors, signal, socket, sys, time
 
 for name in ("pwd", "grp", "resource", "fcntl", "termios", "tty", "pty", "syslog"):

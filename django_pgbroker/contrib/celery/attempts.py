@@ -12,6 +12,7 @@ from celery.worker import state as worker_state
 from django.db import DEFAULT_DB_ALIAS
 
 from django_pgbroker.contrib.celery.consumer.link import Finished
+from django_pgbroker.contrib.celery.consumer.prefork import PreforkTask, Whereabouts
 from django_pgbroker.contrib.celery.names import job_type_name
 from django_pgbroker.contrib.celery.receivers import REPORT, describe_failure
 from django_pgbroker.contrib.celery.reporting import find_state
@@ -33,7 +34,8 @@ class Attempt:
         #: If set, this is the outcome. Celery then stores no state, because another worker may be running the task.
         self.given_up: Finished | None = None
         self._reports = [report]
-        self._is_requeued = self._is_revoked = False
+        self._is_requeued = self._is_revoked = self._is_exit_reported = False
+        self._prefork_task: PreforkTask | None = None
         self._celerys = {name: getattr(request, name) for name in _WRAPPED}
         for name in _WRAPPED:
             setattr(request, name, getattr(self, name))
@@ -52,7 +54,34 @@ class Attempt:
             future.add_done_callback(self._on_thread_done)
         elif pool.is_green:
             running.link(lambda greenlet: self._on_exit(greenlet.exception or WorkerLostError("The greenlet exited.")))
+        self._is_exit_reported = bool(future or pool.is_green)
+        if self._reports:
+            self._prefork_task = PreforkTask.find(self.request, pool)
         return running
+
+    def locate(self) -> Whereabouts:
+        """Find out whether Celery still has the task, so that a callback will report its end."""
+        if self._prefork_task:
+            return self._prefork_task.locate()
+        is_listed = self.request in worker_state.reserved_requests or self.request in worker_state.active_requests
+        if is_listed or self._is_exit_reported:
+            return Whereabouts.HELD
+        return Whereabouts.LOST if self.is_dispatched else Whereabouts.DROPPED
+
+    def recover(self) -> None:
+        """Report the task if a restart of Celery's consumer has removed it from the pool."""
+        if self._prefork_task and (found := self._prefork_task.recover()) is not Whereabouts.HELD:
+            self.report_missing(found)
+
+    def report_missing(self, whereabouts: Whereabouts) -> None:
+        """Report a task that Celery no longer has. As on other brokers, it runs again unless it was acknowledged."""
+        if self._prefork_task:
+            self._prefork_task.discard()
+        if whereabouts is Whereabouts.LOST:
+            self._is_requeued |= bool(self.request.task.acks_late)
+            self._on_exit(WorkerLostError("Celery's pool lost the task without reporting its outcome."))
+        else:
+            self._finish(lambda: Finished.of(Outcome.RELEASED, JobState.PENDING)._replace(is_reported=False))
 
     def terminate(self, *args: Any, **options: Any) -> None:
         """The pool can report the task's end before Celery sends ``task_revoked``."""
@@ -102,7 +131,7 @@ class Attempt:
             return
         for name in _WRAPPED:  # Without the reference cycles, the message is freed at once.
             vars(self.request).pop(name, None)
-        self.request.on_reject = self._celerys["on_reject"]
+        self.request.on_reject, self._prefork_task = self._celerys["on_reject"], None
         report(self.given_up or read())
 
     def _read_return(self, has_failed: int, value: Any, seconds: float | None) -> Finished:

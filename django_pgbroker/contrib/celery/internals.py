@@ -1,4 +1,4 @@
-"""The private parts of Celery that have no public alternative, besides ``app.list_all_apps()``.
+"""The private parts of Celery that have no public alternative, besides ``app`` and ``consumer.prefork``.
 
 ``tests/private_names/test_celery.py`` fails when Celery changes one of them.
 """
@@ -36,6 +36,11 @@ def list_receivers(signal: Any) -> list[Any]:
     return list(signal._live_receivers(None))
 
 
+def inner_pool(pool: Any) -> Any:
+    """Return the pool that one of Celery's wraps. For billiard's pool, that is its list of processes."""
+    return pool._pool
+
+
 def count_slots(pool: Any) -> int:
     """In Celery 5.4 and 5.5, ``num_processes`` only counts the running greenlets."""
-    return int(pool._pool.size if pool.is_green else pool.num_processes)
+    return int(inner_pool(pool).size if pool.is_green else pool.num_processes)

@@ -1,6 +1,7 @@
 """Tasks and signal receivers that append what they see to the file ``records`` in ``CELERY_FOLDER``."""
 
 import logging
+import logging.config
 import os
 import signal
 import threading
@@ -311,3 +312,50 @@ app.task(name="revoked_on_receipt")(record)
 def revoke_on_receipt(request, **kwargs):
     if request.name == "revoked_on_receipt":
         worker_state.revoked.add(request.id)
+
+
+@control_command()
+def restart_consumer(state, tasks=0, polls=0):
+    """Raise a connection error in the event loop, this many polls after this many more tasks have been received."""
+    consumer, left = state.consumer, {"tasks": tasks, "polls": polls}
+
+    def count(**kwargs):
+        left["tasks"] -= 1
+
+    def fail():
+        left["polls"] -= left["tasks"] <= 0
+        if left["polls"] < 0:
+            consumer.hub.on_tick.remove(fail)
+            signals.task_received.disconnect(count)
+            record("restart")
+            raise consumer.connection_errors[0]("lost")
+
+    signals.task_received.connect(count, weak=False)
+    consumer.hub.on_tick.add(fail)
+
+
+@control_command()
+def forget_tasks(state):
+    """Make the pool prefork drop its tasks' callbacks."""
+    state.consumer.pool._pool._cache.clear()
+
+
+class KeptBatches(Task):
+    """Unlike ``Batches``, keep the messages when the consumer restarts."""
+
+    def Strategy(self, task, app, consumer):  # noqa: N802
+        if "receive" not in vars(self):
+            self.receive = Batches.Strategy(self, task, app, consumer)
+        return self.receive
+
+
+@app.task(name="kept_batch", base=KeptBatches)
+def kept_batch(requests): ...
+
+
+if getattr(settings, "CELERY_DISABLES_LOGGERS", False):
+
+    @signals.setup_logging.connect
+    def configure_logging(**kwargs):
+        handlers, root = {"console": {"class": "logging.StreamHandler"}}, {"level": "INFO", "handlers": ["console"]}
+        logging.config.dictConfig({"version": 1, "handlers": handlers, "root": root, "loggers": {"celery": {}}})

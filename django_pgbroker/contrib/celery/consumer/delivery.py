@@ -1,6 +1,7 @@
 """Pass one job to Celery's worker, and turn what happens to it into the job's outcome."""
 
 import time
+import weakref
 from collections.abc import Callable
 from typing import Any
 
@@ -12,6 +13,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.conf.declarations import MAX_SNOOZES
 from django_pgbroker.contrib.celery.attempts import Attempt
 from django_pgbroker.contrib.celery.consumer.link import Deliver, Finished, Link, Terminate
+from django_pgbroker.contrib.celery.consumer.prefork import Whereabouts
 from django_pgbroker.contrib.celery.job_types import has_own_strategy
 from django_pgbroker.contrib.celery.receivers import JOB_PROPERTY, describe_failure
 from django_pgbroker.contrib.celery.retries import list_job_options
@@ -36,7 +38,8 @@ class Delivery:
         # The task is due, even if an operator has moved it forward or this host's clock is behind.
         self._eta = self._task.headers.get("eta")
         self._settled: tuple[bool, bool] | None = None
-        self._is_arriving = False
+        self._is_arriving = self._was_missing = False
+        self._weak_message: weakref.ref[Any] | None = None
         self._begun_at = time.monotonic()
 
     def hand_over(self, channel: Any, callback: Callable[[Any], object]) -> None:
@@ -64,6 +67,29 @@ class Delivery:
     def may_have_started(self) -> bool:
         return bool(self._attempt and (self._attempt.is_dispatched or self.request.time_start))
 
+    def check(self, semaphore: Any) -> None:
+        """Finish a task that has a slot if Celery didn't have it at this check and the last. It may just be ending."""
+        found = self._attempt.locate() if self._attempt else Whereabouts.HELD
+        was_missing, self._was_missing = self._was_missing, found is not Whereabouts.HELD
+        if self._attempt and was_missing and self._was_missing:
+            self._attempt.report_missing(found)
+            if semaphore and self._attempt.is_dispatched:  # The pool prefork only frees a slot when it gets a result.
+                semaphore.release()
+
+    def recover(self) -> None:
+        if self._attempt:
+            self._attempt.recover()
+
+    def drop_references(self) -> None:
+        """Only a task's own strategy knows whether it has kept a message. If nothing has, the message is now freed."""
+        if self._message is not None and not self.may_have_started:
+            self._weak_message = weakref.ref(self._message)
+            self._message = self.request = self._attempt = None
+
+    @property
+    def is_message_freed(self) -> bool:
+        return self._weak_message is not None and self._weak_message() is None
+
     def terminate(self, pool: Any, message: Terminate) -> bool:
         """Stop the task. Return ``False`` if the pool can't, like those with threads."""
         if self._attempt is None:
@@ -89,7 +115,8 @@ class Delivery:
             self._settled = (is_rejected, requeue)
             return None
         try:
-            self._message.decode()
+            if self._message is not None:
+                self._message.decode()
         except Exception as error:
             return self.finish(describe_failure(error))
         rejection = Reject("rejected by the worker")

@@ -179,6 +179,10 @@ class Terminate(NamedTuple):
     is_revoked: bool
 
 
+class Check(NamedTuple):
+    """Report the running tasks that Celery no longer has."""
+
+
 class Resize(NamedTuple):
     """An operator has requested this concurrency."""
 

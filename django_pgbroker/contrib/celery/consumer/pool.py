@@ -16,6 +16,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.contrib.celery.consumer.link import (
     MAX_OFFERS,
     Capacity,
+    Check,
     Closed,
     Deliver,
     Finished,
@@ -51,6 +52,9 @@ from django_pgbroker.worker.state import WorkerState
 
 #: How often the running tasks are checked for lost leases. It is also the pause after a database error.
 _CHECK_SECONDS = 0.25
+
+#: How often Celery's worker is asked whether it still has the running tasks.
+_COMPARE_SECONDS = 2.0
 
 #: The longest that an outcome waits for others.
 _COLLECT_SECONDS = 0.05
@@ -104,7 +108,7 @@ class CeleryPool:
         #: The latest successes whose slots no recorded start has taken yet.
         self._succeeded: list[ClaimedJob] = []
         self._borrow = session.connections.borrow
-        self._report_at = self._offers_expire_at = 0.0
+        self._report_at = self._offers_expire_at = self._compare_at = 0.0
         self._connection_waits = ConnectionWaits(session.directory, "celery.delivery_failed")
         #: The outcomes of postponed tasks, each with the time until which it keeps a slot.
         self._postponed: deque[tuple[float, AttemptResult]] = deque()
@@ -218,6 +222,9 @@ class CeleryPool:
             self._finish(Finished(result, is_reported=False))
 
     def _check(self) -> None:
+        if self._delivered and time.monotonic() >= self._compare_at and not self._link.is_full:
+            self._compare_at = time.monotonic() + _COMPARE_SECONDS
+            self._link.send(Check())
         for token in list(self._running):
             if self._state.in_flight.is_lost(token):
                 self._terminate(Terminate(token, signal.SIGKILL, is_revoked=False))

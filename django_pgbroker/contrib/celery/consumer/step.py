@@ -3,6 +3,7 @@
 The worker's main process forks for as long as it runs, so it gets no thread and no database connection from here.
 """
 
+import gc
 import os
 import select
 import signal
@@ -50,6 +51,9 @@ _POLL_SECONDS = 0.5
 #: How long a warm shutdown waits for child processes to accept the tasks that they were sent.
 _ACCEPT_SECONDS = 10.0
 
+#: The least time between two checks. The requests for them pile up while the main process is busy.
+_CHECK_SECONDS = 1.0
+
 type Callback = Callable[[Any], object]
 
 
@@ -90,7 +94,11 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         self._links: list[Link] = []
         self._consuming: messages.Consuming | None = None
         self._capacity = 0
-        self._unready = 0
+        self._unready = self._restarts = 0
+        self._checked_at = 0.0
+        self._must_collect = False
+        #: If handling one message raises, the others are handled after the consumer has restarted.
+        self._received: deque[tuple[Link, object]] = deque()
         self._is_closing = self._has_sidecar_stopped = self._is_flushed_by_loop = False
 
     # -------------------------------------------------------------------------------------------- the bootstep
@@ -128,6 +136,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
             self.poll(_POLL_SECONDS)
 
     def register_with_event_loop(self, worker: Any, hub: Any) -> None:
+        self._recover_after_restart()
         for link in self._links:
             hub.add_reader(link.fileno(), self._read, link)
             if worker.pool.uses_semaphore:  # The pool prefork, which reports its tasks in this loop.
@@ -187,6 +196,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
 
     def consume(self, queue: str, channel: Any, callback: Callback) -> None:
         check_declared(find_job_queue(queue))
+        self._recover_after_restart()
         self._queues[queue] = (channel, callback)
         self._worker.consumer.call_soon(self._update)
 
@@ -217,11 +227,16 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
 
     def _read(self, link: Link) -> None:
         try:
-            received = link.receive()
+            self._received.extend((link, message) for message in link.receive())
         except EOFError:
             self._give_up()
             raise WorkerTerminate from None
-        for message in received:
+        self._handle_received()
+        self._answer_offers()
+
+    def _handle_received(self) -> None:
+        while self._received:
+            link, message = self._received.popleft()
             match message:
                 case messages.Deliver():
                     self._deliver(link, message)
@@ -234,13 +249,14 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
                     self._run_commands()
                 case messages.Resize() if not self._is_closing:
                     self._resize(message.concurrency)
+                case messages.Check() if not self._is_closing:
+                    self._check_deliveries()
                 case messages.Ready():
                     self._unready -= 1
                 case messages.Stopped():
                     self._has_sidecar_stopped = True
                     if not self._is_closing:
                         raise WorkerShutdown(0)
-        self._answer_offers()
 
     def _answer_offers(self, *, may_accept: bool = True) -> None:
         while self._offers:
@@ -300,6 +316,28 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         if delivery.tag in self._deliveries and not self._has_slot(delivery):
             self._waiting.add(delivery.tag)
             self._update_capacity()
+
+    def _recover_after_restart(self) -> None:
+        """When its consumer restarts, Celery drops the tasks that haven't started, for the broker to deliver again."""
+        restarts, self._restarts = self._restarts, self._worker.consumer.restart_count
+        for delivery in list(self._deliveries.values()) if restarts != self._restarts else ():
+            delivery.recover()
+            if delivery.tag in self._waiting:
+                delivery.drop_references()
+                self._must_collect = True
+
+    def _check_deliveries(self) -> None:
+        if time.monotonic() - self._checked_at < _CHECK_SECONDS:
+            return
+        if self._must_collect:
+            self._must_collect = False
+            gc.collect()
+        for delivery in list(self._deliveries.values()):
+            if delivery.is_message_freed:
+                delivery.finish(messages.Finished.of(Outcome.RELEASED, JobState.PENDING))
+            elif delivery.tag not in self._waiting or delivery.may_have_started:
+                delivery.check(self._worker.semaphore)
+        self._checked_at = time.monotonic()
 
     def _has_slot(self, delivery: Delivery) -> bool:
         return delivery.request is not None and delivery.request in worker_state.reserved_requests
