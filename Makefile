@@ -28,7 +28,7 @@ OLDEST_IN_CI := $(addprefix tests/, \
 	typed_arguments/test_jobs.py typed_arguments/test_values.py worker/test_sync_call_stops.py)
 
 # The folders of each part of `make drill`. Split a part before it takes 20 minutes.
-DRILLS := admin bench celery faults guides stateful plans processes upgrades large-upgrades
+DRILLS := admin bench celery faults guides stateful plans processes progress upgrades large-upgrades
 DRILL_admin := tests/admin tests/limit_management
 DRILL_bench := tests/bench
 DRILL_celery := tests/celery_differential
@@ -37,6 +37,7 @@ DRILL_guides := $(filter-out tests/operations_guides/test_upgrade_%,$(wildcard t
 DRILL_stateful := tests/stateful tests/row_level_security
 DRILL_plans := tests/enqueue_options tests/maintenance tests/query_plans tests/store
 DRILL_processes := tests/celery_worker tests/known_bugs tests/worker_processes
+DRILL_progress := tests/progress
 DRILL_upgrades := tests/compatibility tests/operations_guides/test_upgrade_guide.py
 DRILL_large-upgrades := tests/operations_guides/test_upgrade_at_size.py
 DRILL_other := $(foreach part,$(DRILLS),$(addprefix --ignore=,$(DRILL_$(part))))

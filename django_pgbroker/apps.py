@@ -26,6 +26,9 @@ from django_pgbroker.runtime.discovery import discover
 
 _reconcile_schema = lazy_function("django_pgbroker.migrations._hooks.reconcile_schema")
 _prepare_migrated_schema = lazy_function("django_pgbroker.migrations._hooks.prepare_migrated_schema")
+_exit_on_early_sigterm = lazy_function("django_pgbroker.runtime.stopping.exit_on_early_sigterm")
+
+_LONG_RUNNING_COMMANDS = frozenset({"pgbroker_worker", "pgbroker_scheduler", "pgbroker_reaper"})
 
 
 class PgbrokerConfig(AppConfig):
@@ -33,6 +36,12 @@ class PgbrokerConfig(AppConfig):
     label = "django_pgbroker"
     verbose_name = _("PostgreSQL broker")
     default_auto_field = "django.db.models.BigAutoField"
+
+    def __init__(self, app_name: str, app_module: ModuleType | None) -> None:
+        """Django calls this before it imports models and jobs, which takes most of a command's startup time."""
+        super().__init__(app_name, app_module)
+        if _LONG_RUNNING_COMMANDS.intersection(sys.argv[1:2]):
+            _exit_on_early_sigterm()
 
     def import_models(self) -> None:
         """Import the models, and connect a receiver that must run before those of ``auth`` and ``contenttypes``."""

@@ -39,13 +39,30 @@ _REPORT, _LAST_REPORT = "pgbroker.error-report", "pgbroker.error-report.last"
 report_correlation_id: ContextVar[str | None] = ContextVar("pgbroker_report_correlation_id", default=None)
 _is_about_last_report: ContextVar[bool] = ContextVar("pgbroker_is_about_last_report", default=False)
 
+#: Nothing logs here or knows this name. If it is disabled, so were all existing loggers, and not ours in particular.
+_unused_logger = logging.getLogger("django_pgbroker.unused")
+
 
 class OversizedError(Exception):
     """Replaces an exception in a log record if it is too large for a handler to format."""
 
 
+def get_named_loggers() -> dict[str, Any]:
+    """Return Python's live registry of loggers, which also contains placeholders."""
+    return logging.root.manager.loggerDict
+
+
+def enable_loggers() -> None:
+    """Undo ``disable_existing_loggers``. A project can configure logging at any time, as in ``setup_logging``."""
+    for name, each in list(get_named_loggers().items()):
+        if name.partition(".")[0] == logger.name and isinstance(each, logging.Logger):
+            each.disabled = False
+
+
 def get_logger(name: str) -> logging.Logger:
     """Return a logger whose records are escaped before any handler sees them."""
+    if _unused_logger.disabled:
+        enable_loggers()
     found = logging.getLogger(name)
     found.addFilter(_escape_record)
     found.addFilter(_keep_sentence)
@@ -115,18 +132,6 @@ def find_handlers(found: logging.Logger, skip: type | tuple[()] = logging.NullHa
     return [handler for handler in found.handlers if not isinstance(handler, skip)] + inherited
 
 
-def get_named_loggers() -> dict[str, Any]:
-    """Return Python's live registry of loggers, which also contains placeholders."""
-    return logging.root.manager.loggerDict
-
-
-def enable_loggers() -> None:
-    """Undo ``disable_existing_loggers``, which only finds these loggers if the settings import django_pgbroker."""
-    for name, each in list(get_named_loggers().items()):
-        if name.partition(".")[0] == logger.name and isinstance(each, logging.Logger):
-            each.disabled = False
-
-
 def emit(
     level: int, event: str, message: str, *, about: JobIdentity | None = None, exc_info: Any = None, **fields: Any
 ) -> None:
@@ -137,6 +142,8 @@ def emit(
         message: A sentence. It must not contain a job's arguments or result.
         about: The job that the event is about. Its fields come first.
     """
+    if _unused_logger.disabled:
+        enable_loggers()
     if logger.isEnabledFor(level):
         if about is not None:
             fields = about._asdict() | fields

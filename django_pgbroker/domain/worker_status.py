@@ -1,7 +1,9 @@
-"""Derive a worker's status from its heartbeat, and format its queues."""
+"""Derive a worker's status from its heartbeat, decide which jobs it can take, and format its queues."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping
+from datetime import datetime
 from enum import StrEnum
+from typing import NamedTuple
 
 #: A worker is considered lost after missing this many heartbeats. Only lease expiry, not this, reclaims its jobs.
 LOST_AFTER_HEARTBEATS = 5
@@ -36,6 +38,46 @@ def decide_worker_status(
     if heartbeat_age_seconds > heartbeat_seconds * LOST_AFTER_HEARTBEATS:
         return WorkerStatus.LOST
     return WorkerStatus.DRAINING if is_draining else WorkerStatus.ALIVE
+
+
+def list_open_queues(status: WorkerStatus, queues: Iterable[str], paused_queues: Iterable[str]) -> frozenset[str]:
+    """Return the queues that a worker takes jobs from. Every page, command and alert decides by this rule."""
+    return frozenset(queues).difference(paused_queues) if status is WorkerStatus.ALIVE else frozenset()
+
+
+class LiveWorker(NamedTuple):
+    """A worker that is alive or draining, as of its last heartbeat.
+
+    Attributes:
+        paused_queues: The queues that would be open if an operator hadn't paused them on this worker.
+        restarting_queues: Those that a drain has closed so recently that a new worker is probably on its way.
+    """
+
+    id: int
+    status: WorkerStatus
+    open_queues: frozenset[str]
+    paused_queues: frozenset[str]
+    restarting_queues: frozenset[str]
+    job_type_ids: frozenset[int]
+    concurrency: int
+    running_count: int
+    full_executors: Collection[str]
+    heartbeat_at: datetime
+    has_maintained: bool
+
+    @property
+    def held_queues(self) -> frozenset[str]:
+        """The queues that it has closed on purpose. That raises no alert or warning."""
+        return self.paused_queues | self.restarting_queues
+
+    def can_take(self, queue: str, job_type_id: int) -> bool:
+        return queue in self.open_queues and job_type_id in self.job_type_ids
+
+    def has_paused(self, queue: str, job_type_id: int) -> bool:
+        return queue in self.paused_queues and job_type_id in self.job_type_ids
+
+    def is_busy(self, executor: str | None) -> bool:
+        return self.running_count >= self.concurrency or executor in self.full_executors
 
 
 def describe_queues(queues: object) -> str:

@@ -17,7 +17,16 @@ from django_pgbroker.operations.alerts.channels import (
 )
 from django_pgbroker.operations.alerts.descriptions import Report, describe_alerts
 from django_pgbroker.operations.alerts.detection import raise_alerts
-from django_pgbroker.store.alerts import extend_pause, list_unsent_alerts, mark_sent, pause_channel, prune_alerts
+from django_pgbroker.store.alerts import (
+    extend_pause,
+    is_channel_paused,
+    list_unsent_alerts,
+    mark_sent,
+    offer_channel,
+    pause_channel,
+    prune_alerts,
+    take_over_channel,
+)
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.maintenance import try_task_lock
 
@@ -33,6 +42,7 @@ class Alerter(MaintenanceTask):
 
     A tick pauses the channel in its transaction, and starts the delivery after the commit. Later ticks record the
     result. If the delivery fails or the process dies, the alerts stay unsent, and any process retries after the pause.
+    The failure may be this host's alone, so each running process that hasn't failed yet tries without waiting.
     """
 
     name = "alerter"
@@ -43,6 +53,7 @@ class Alerter(MaintenanceTask):
 
     def __init__(self) -> None:
         self._deliveries: dict[Delivery, Sequence[Alert]] = {}
+        self.failed_parts: set[str] = set()
         self._pruned_at = -math.inf
         self._forecast_at = -math.inf
 
@@ -53,7 +64,7 @@ class Alerter(MaintenanceTask):
             return TickResult(0)
         with gateway.transaction():
             if not try_task_lock(gateway, self.name):
-                return TickResult(0)
+                return TickResult(0, is_locked_out=True)
             raised = raise_alerts(gateway, self._take_due_kinds(), [channel.name for channel in channels], batch)
             if raised.has_more:
                 return TickResult(raised.alerts, has_more=True)
@@ -63,6 +74,7 @@ class Alerter(MaintenanceTask):
                 prune_alerts(gateway)
         for channel, report, alerts in claimed:
             self._deliveries[Delivery(channel, report)] = alerts
+        self.is_unfinished = bool(claimed)
         return TickResult(raised.alerts, has_more=bool(claimed))
 
     def choose_kinds(self) -> Collection[AlertKind]:
@@ -76,15 +88,20 @@ class Alerter(MaintenanceTask):
         self._forecast_at = time.monotonic()
         return self.choose_kinds()
 
-    @staticmethod
-    def _claim(gateway: Gateway, channel: Channel) -> tuple[Channel, Report, list[Alert]] | None:
+    def _claim(self, gateway: Gateway, channel: Channel) -> tuple[Channel, Report, list[Alert]] | None:
         if not (alerts := list_unsent_alerts(gateway, channel.name, get_alert_settings().kinds)):
+            self.failed_parts.discard(channel.label)
+            return None
+        is_paused = is_channel_paused(gateway, channel.name)
+        may_take_over = self.is_long_running and channel.label not in self.failed_parts
+        if is_paused and not (may_take_over and take_over_channel(gateway, channel.name)):
             return None
         report = describe_alerts(gateway, alerts)
         if not report.sections:
             mark_sent(gateway, channel.name, alerts)
             return None
-        pause_channel(gateway, channel.name)
+        if not is_paused:
+            pause_channel(gateway, channel.name)
         return channel, report, alerts
 
     def _finish_deliveries(self, gateway: Gateway) -> TickResult:
@@ -93,8 +110,14 @@ class Alerter(MaintenanceTask):
             if delivery.wait(0) and (delivery.error is not None or self._record(gateway, delivery.channel, alerts)):
                 if delivery.retry_after:
                     extend_pause(gateway, delivery.channel.name, delivery.retry_after)
+                elif delivery.error is None:
+                    self.failed_parts.discard(delivery.channel.label)
+                else:
+                    offer_channel(gateway, delivery.channel.name)
+                    self.failed_parts.add(delivery.channel.label)
                 del self._deliveries[delivery]
                 reports.append(partial(self.report_delivery, delivery))
+        self.is_unfinished = bool(self._deliveries)
         if self._deliveries:
             time.sleep(_POLL_SECONDS)
         return TickResult(0, has_more=bool(self._deliveries), reports=tuple(reports))

@@ -3,7 +3,7 @@
 import math
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from functools import cached_property
 
@@ -63,6 +63,7 @@ class TickResult:
         breakers_changed: Whether a circuit breaker or a quarantine changed.
         reports: Callbacks to run in order after the commit, so that rolled-back work is never logged.
         waits_for_grace: Whether work was postponed until the end of the grace period.
+        is_locked_out: Whether another process holds the lock of a task that takes it itself.
     """
 
     moved: int
@@ -71,6 +72,7 @@ class TickResult:
     breakers_changed: bool = False
     reports: tuple[Callable[[], None], ...] = ()
     waits_for_grace: bool = False
+    is_locked_out: bool = False
 
 
 class MaintenanceTask(ABC):
@@ -99,6 +101,14 @@ class MaintenanceTask(ABC):
     calls_service: bool = False
     #: A task calls this before it opens another connection. A runner that may only have one then closes the gateway.
     make_room: Callable[[], None] = staticmethod(lambda: None)
+    #: Whether the commands print it. Scripts read their lines, so a task that changes no job adds none.
+    is_printed: bool = True
+    #: Set by the runner, unless its process exits by itself and so can't remember what it has tried.
+    is_long_running: bool = False
+    #: Names the parts of its work that this process has failed at without raising. Another worker then takes over.
+    failed_parts: Collection[str] = ()
+    #: Whether its last tick began work that only this process can finish, even after its lease has passed on.
+    is_unfinished: bool = False
 
     @cached_property
     def grace(self) -> GracePeriod:

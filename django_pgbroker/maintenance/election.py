@@ -1,7 +1,7 @@
 """Choose the workers that run the maintenance tasks. The tasks have their own locks, so a wrong answer is harmless."""
 
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import fields, is_dataclass
 from datetime import timedelta
 from zlib import crc32
@@ -29,8 +29,12 @@ class Election:
         self._abilities = abilities
         self._group: int | None = None
 
-    def renew(self) -> None:
-        """The maintenance loop calls this itself, so a stuck loop loses its lease even if the worker is healthy."""
+    def renew(self, failures: Collection[str] = ()) -> None:
+        """The maintenance loop calls this itself, so a stuck loop loses its lease even if the worker is healthy.
+
+        Workers with the same ``failures`` form a group of their own. That frees their leases for the workers without
+        failures. If there is none, each group keeps its leases, so every task that works somewhere still runs.
+        """
         session = self.worker.session
         assert session is not None
         if self._group is None:
@@ -39,9 +43,11 @@ class Election:
             known = [__version__, get_settings(), set(registry.all()), receivers, channels, self._abilities]
             self._group = crc32(_describe(known).encode())
         seconds = min(_INTERVAL_SECONDS, session.options.settings.heartbeat_seconds)
+        group = crc32(" ".join(sorted(failures)).encode(), self._group)
+        preferred = self._group if failures else None
         with session.connections.borrow() as gateway:
             self.is_elected, seconds = try_maintenance_lease(
-                gateway, session.worker_id, self._group, MAINTENANCE_PROCESSES, seconds
+                gateway, session.worker_id, group, MAINTENANCE_PROCESSES, seconds, preferred=preferred
             )
         self.due_at = time.monotonic() + seconds
 

@@ -9,6 +9,7 @@ from django_pgbroker.maintenance.queues import QueueReorderer, QueueResumer
 from django_pgbroker.maintenance.reclaim import OverdueJobMonitor, Reclaimer
 from django_pgbroker.maintenance.retention import RETENTION_TASKS, PayloadFilePruner, WorkflowPruner
 from django_pgbroker.maintenance.scheduler import Scheduler, ScheduleRetrier
+from django_pgbroker.maintenance.stalls import StallMonitor
 from django_pgbroker.maintenance.statistics import QueueSampler, StatPruner, StatSummarizer
 from django_pgbroker.maintenance.tables import Partitioner, Reindexer
 from django_pgbroker.maintenance.waiting_jobs import Expirer, Promoter, UnknownTypeParker
@@ -60,6 +61,7 @@ REAPER_TASKS: tuple[type[MaintenanceTask], ...] = (
     QueueReorderer,
     Reindexer,
     FrozenSessionTerminator,
+    StallMonitor,
     Alerter,
     # Last, so that a storage outage doesn't keep --once from running the others.
     PayloadFilePruner,
@@ -67,3 +69,17 @@ REAPER_TASKS: tuple[type[MaintenanceTask], ...] = (
 
 #: The tasks of a worker, unless it is started with ``--no-maintenance``.
 ALL_TASKS: tuple[type[MaintenanceTask], ...] = tuple(dict.fromkeys(SCHEDULER_TASKS + REAPER_TASKS))
+
+#: The tasks that act on the outcomes of jobs. A worker with ``--burst`` runs them again before it exits.
+FOLLOW_UP_TASKS: tuple[type[MaintenanceTask], ...] = (
+    GroupAggregator,
+    DependencyUpdater,
+    DeferredDependencyResolver,
+    SignalSweeper,
+    Reclaimer,
+    BreakerMonitor,
+    ErrorAggregator,
+    LimitSweeper,
+    StallMonitor,
+    Alerter,
+)

@@ -4,7 +4,7 @@ import logging
 import math
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -44,6 +44,10 @@ _STANDBY_SECONDS = 1.0
 
 #: How long to use the worker's shared connection after the server has refused another.
 _BORROW_SECONDS = 10.0
+
+#: How often a loop that takes requests looks for one, and how long a requested task waits for another process's lock.
+_REQUEST_CHECK_SECONDS = 0.05
+_REQUEST_LOCK_SECONDS = 3.0
 
 #: A task that takes this long is stuck. Each of its statements times out much sooner.
 STALLED_SECONDS = 120.0
@@ -98,6 +102,8 @@ class MaintenanceRunner:
         self.is_elected: Callable[[], bool] = lambda: election is None or election.is_elected
         self._isolated: list[MaintenanceRunner] = []
         self._has_logged_stall = False
+        self._requests: Collection[type[MaintenanceTask]] = ()
+        self._on_requests_done: Callable[[], None] | None = None
         self._timers = [TaskTimer(task()) for task in tasks]
         self._grace = GracePeriod()
         for timer in self._timers:
@@ -122,14 +128,31 @@ class MaintenanceRunner:
         That loop affects neither the health checks nor the shutdown.
         """
         for timer in list(self._timers):
+            timer.task.is_long_running = self._on_requests_done is None
             if timer.task.calls_service and len(self._timers) > 1:
                 self._timers.remove(timer)
                 runner = MaintenanceRunner(self._alias, [type(timer.task)], self._stopping, label=self._label)
                 runner.is_elected = self.is_elected
                 self._isolated.append(runner)
                 self.totals |= runner.totals
+                if self._on_requests_done:
+                    runner.request(self._requests, self._on_requests_done)
                 runner.start()
         self._thread.start()
+
+    def request(self, tasks: Collection[type[MaintenanceTask]], on_done: Callable[[], None]) -> None:
+        """Run these tasks now, even on standby, until each has no work left or fails. Any thread can call this.
+
+        Make the first request before ``start()``, and the next only when ``has_requests`` is false.
+        """
+        self._on_requests_done, self._requests = on_done, tasks
+
+    @property
+    def has_requests(self) -> bool:
+        """A loop that has crashed or is stuck will never finish them, so it has none."""
+        has_own = bool(self._requests) or any(timer.is_requested for timer in self._timers)
+        is_working = self._thread.is_alive() and not self.liveness_failure()
+        return (has_own and is_working) or any(runner.has_requests for runner in self._isolated)
 
     def describe_failure(self) -> str | None:
         """Return why maintenance is not running, or ``None``. Any thread can call this."""
@@ -182,28 +205,57 @@ class MaintenanceRunner:
     def _run(self) -> None:
         try:
             while not self._stopping.is_set():
-                timer = min(self._timers, key=lambda each: each.due_at)
+                self._take_requests()
                 seconds = self._election.due_at - time.monotonic() if self._election else _STANDBY_SECONDS
                 if self._election and seconds <= 0:
                     self._stand_for(self._election)
-                elif not self.is_elected() or timer.wait_seconds > seconds:
-                    self._wait(seconds)
-                elif not self._wait(timer.wait_seconds):
-                    self._run_task(timer)
-                    if timer.task.calls_service or self._borrow_until > 0:
-                        self._disconnect()
+                else:
+                    self._run_next(min(seconds, _REQUEST_CHECK_SECONDS) if self._on_requests_done else seconds)
                 for runner in self._isolated:
                     runner._log_stall()
         finally:
             self._disconnect()
+
+    def _take_requests(self) -> None:
+        if self._requests:
+            for timer in self._timers:
+                if isinstance(timer.task, tuple(self._requests)):
+                    timer.request()
+            self._requests = ()
+
+    def _run_next(self, seconds: float) -> None:
+        """Run the next task if it is due within ``seconds``, and otherwise wait that long."""
+        is_elected = self.is_elected()
+        timer = min(self._timers, key=lambda each: each.find_due_time(is_elected=is_elected))
+        wait_seconds = max(timer.find_due_time(is_elected=is_elected) - time.monotonic(), 0.0)
+        if self._wait(min(wait_seconds, seconds)) or wait_seconds > seconds:
+            return
+        was_requested = timer.is_requested
+        if not self._run_task(timer):
+            timer.is_requested = False
+        timer.tried_at = time.monotonic()
+        if self._is_disconnected:  # The other tasks would each fail to connect.
+            for each in self._timers:
+                each.is_requested = False
+        if timer.task.calls_service or self._borrow_until > 0:
+            self._disconnect()
+        if was_requested and not timer.is_requested and self._on_requests_done:
+            self._on_requests_done()
+
+    def list_failures(self) -> list[str]:
+        failures = [name for timer in self._timers for name in timer.list_failures()]
+        for runner in self._isolated:
+            failures += list(runner.totals) if runner.liveness_failure() else runner.list_failures()
+        return failures
 
     def _stand_for(self, election: "Election") -> None:
         """A worker on standby sees outages too, so it needs no new grace period when it takes over."""
         if self._is_disconnected and election.is_elected:  # Don't keep a lease without doing the work.
             election.due_at = time.monotonic() + _STANDBY_SECONDS
             return
+        failures, was_elected = self.list_failures(), election.is_elected
         try:
-            election.renew()
+            election.renew(failures)
         except Exception as error:
             election.due_at = time.monotonic() + _STANDBY_SECONDS
             if election.is_elected or self._stopping.is_set():
@@ -216,6 +268,9 @@ class MaintenanceRunner:
                 telemetry.warning("maintenance.election_failed", message)
             return
         if not election.is_elected:
+            if was_elected and failures:
+                message = "Another worker has taken over maintenance, because this one keeps failing at a part of it."
+                telemetry.warning("maintenance.gave_way", message, failing=", ".join(failures))
             self._disconnect()
             self._begin_grace()
             self._mark_connected()
@@ -256,35 +311,41 @@ class MaintenanceRunner:
             self._wait(self._grace.seconds_left if result.waits_for_grace else 0.0)
         return TaskReport(timer.task.name, moved)
 
-    def _run_task(self, timer: TaskTimer) -> None:
+    def _run_task(self, timer: TaskTimer) -> bool:
+        """Return whether the task has work left, and will run again shortly."""
         try:
             gateway = self._connect()
         except Exception as error:  # DNS, the driver or the settings can raise anything.
             self._wait_for_database(error)
-            return
+            return False
         try:
-            if not timer.must_run and self._work_check.can_skip(gateway, timer.task):
-                # Waiting for the task's own interval would add the age of the check to its latency.
-                timer.due_at = self._work_check.expires_at
-                self._mark_connected()
-            else:
+            if timer.must_run or not self._work_check.can_skip(gateway, timer.task):
                 has_more = self._run_ticks(timer)
                 timer.reschedule(has_more, tick_seconds=time.monotonic() - self._busy_since)
+                return has_more
+            # Waiting for the task's own interval would add the age of the check to its latency.
+            timer.due_at = self._work_check.expires_at
+            self._mark_connected()
         except Exception as error:  # One failing task must not stop the others.
             if self._stopping.is_set():
-                return
+                return False
             is_lost = self._gateway is not None and self._gateway.connection.closed
             if is_lost or is_read_only(error):
+                if timer.record_disconnection(was_working=not self._is_disconnected):
+                    self._back_off(timer, error)
                 self._wait_for_database(error)
             else:
                 self._back_off(timer, error)
+        return False
 
     def _run_ticks(self, timer: TaskTimer) -> bool:
         for _ in range(_MAX_CONSECUTIVE_TICKS):
             result = self._run_tick(self._connect(), timer)
             self._mark_connected()
-            if result is None or not result.has_more:
-                return False
+            if result is None or result.is_locked_out:
+                return timer.is_requested and time.monotonic() - timer.requested_at < _REQUEST_LOCK_SECONDS
+            if not result.has_more:
+                return timer.is_requested and result.waits_for_grace
             if self._stopping.is_set():
                 break
         return True

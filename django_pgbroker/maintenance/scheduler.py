@@ -164,6 +164,7 @@ class ScheduleRetrier(OnDemandTask):
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
         failed = find_failed_schedules(gateway)
         self._tried &= failed
+        self.failed_parts = ["schedules"] if self._tried else []
         untried = sorted(failed - self._tried)[:batch]
         if not untried:
             return TickResult(0)
@@ -191,7 +192,7 @@ def _run_tick(alias: str, run: Callable[[], ScheduleTick | None]) -> TickResult:
             connection.close()
             connection.queries_log.clear()
     if tick is None:
-        return TickResult(0)
+        return TickResult(0, is_locked_out=True)
     reports = [partial(_log_failure, each) for each in tick.failed]
     reports += [partial(_log_missed, each) for each in tick.missed]
     return TickResult(tick.made, tick.has_more, frozenset(tick.woken_queues), reports=tuple(reports))

@@ -27,8 +27,11 @@ _MAX_SCAN_PAUSE_SECONDS = 9.0
 #: The longest backoff of a failing task, and the interval at which its failures are logged.
 _FAILURE_CAP_SECONDS = 60.0
 
-#: After this many failures in a row, the worker reports that it is not ready.
+#: After this many failures in a row, the worker gives way to another, or reports that it is not ready.
 _FAILING_AFTER = 3
+
+#: How often a worker that has given way retries what it failed at. It may be the only one that recovers.
+_STANDBY_RETRY_SECONDS = 30.0
 
 #: A reduced batch size grows back to its full size in this many successful ticks.
 _RESTORE_STEPS = 20
@@ -49,7 +52,7 @@ class TaskTimer:
     def __init__(self, task: MaintenanceTask) -> None:
         self.task = task
         self.batch = task.batch_size
-        self.failures = 0
+        self.failures = self._disconnections = 0
         #: Whether errors other than timeouts keep the task from running.
         self.is_failing = False
         self.due_at = time.monotonic() + _jitter(0, min(task.interval_seconds, _STAGGER_SECONDS))
@@ -57,17 +60,28 @@ class TaskTimer:
         self._logged_at = float("-inf")
         self._succeeded_at = float("-inf")
         self._has_more = False
+        self.tried_at = float("-inf")
+        #: Whether the task must run until it has no work left, with or without a lease. See ``request()``.
+        self.is_requested = False
+        self.requested_at = float("-inf")
+
+    def request(self) -> None:
+        self.due_at = self.requested_at = time.monotonic()
+        self.is_requested = True
+
+    def list_failures(self) -> list[str]:
+        return [self.task.name] if self.is_failing else list(self.task.failed_parts)
+
+    def find_due_time(self, *, is_elected: bool) -> float:
+        if is_elected or self.is_requested or self.task.is_unfinished:
+            return self.due_at
+        return self.tried_at + _STANDBY_RETRY_SECONDS if self.list_failures() else math.inf
 
     @property
     def must_run(self) -> bool:
         """Whether to run without checking for work: the task is new, failing, unfinished, or was skipped too long."""
         is_overdue = time.monotonic() - self._succeeded_at >= self.task.max_skip_seconds
-        return is_overdue or self._has_more or self.failures > 0
-
-    @property
-    def wait_seconds(self) -> float:
-        """The time until the next tick, or zero if it is due."""
-        return max(self.due_at - time.monotonic(), 0.0)
+        return is_overdue or self._has_more or self.failures > 0 or self.is_requested or bool(self.task.failed_parts)
 
     def reschedule(self, has_more: bool, tick_seconds: float = 0.0) -> None:
         """Schedule the next tick, after this process or another has run the task."""
@@ -81,7 +95,7 @@ class TaskTimer:
         """Record a successful tick. Return whether the previous one had failed."""
         has_recovered = self.failures > 0
         self._succeeded_at = time.monotonic()
-        self.failures = 0
+        self.failures = self._disconnections = 0
         self.is_failing = False
         self._backoff.reset()
         self._logged_at = float("-inf")
@@ -99,6 +113,12 @@ class TaskTimer:
         if should_log:
             self._logged_at = time.monotonic()
         return should_log
+
+    def record_disconnection(self, *, was_working: bool) -> bool:
+        """Let the other tasks go first. Return whether this one has lost a working connection too often for chance."""
+        self._disconnections += was_working
+        self._wait(0)
+        return was_working and self._disconnections >= _FAILING_AFTER
 
     def _wait(self, seconds: float) -> None:
         self.due_at = time.monotonic() + seconds

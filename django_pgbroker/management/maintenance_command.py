@@ -68,12 +68,12 @@ class MaintenanceCommand(PrintableCommand):
             reports = MaintenanceRunner(alias, self.tasks, stopping, label=self.label).run_once()
         except (psycopg.Error, Error) as error:
             raise CommandError(f"A maintenance task failed (earlier tasks completed): {error}".strip()) from error
-        for report in reports:
+        for report in (each for each, task in zip(reports, self.tasks, strict=True) if task.is_printed):
             done = "skipped, running in another process" if report.moved is None else f"{report.moved} processed"
             self.stdout.write(f"{report.name}: {done}")
 
     def _run_until_stopped(self, alias: str, stopping: threading.Event, address: HealthAddress | None) -> None:
-        names = ", ".join(camel_case_to_spaces(task.__name__) for task in self.tasks)
+        names = ", ".join(camel_case_to_spaces(task.__name__) for task in self.tasks if task.is_printed)
         self.stdout.write(
             f"pgbroker {self.label} is running on database {alias!r}: {names}. Stop it with Ctrl-C or SIGTERM."
         )

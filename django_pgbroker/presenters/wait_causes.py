@@ -3,82 +3,10 @@
 from shlex import quote
 from typing import NamedTuple
 
-from django.utils.translation import gettext as _
-
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.formatting import describe_seconds, gettext_noop
 from django_pgbroker.operations.queries.job_detail import JobDetail
 from django_pgbroker.operations.queries.wait_causes import WaitCause
-
-_START_WORKER = "pgbroker_worker --queues %(queue)s%(database)s"
-_LIST_WORKERS = "pgbroker_workers list%(database)s"
-
-#: The sentence for each cause, and the command that removes it or shows more.
-_TEXTS = {
-    WaitCause.EXPIRED: (
-        gettext_noop("The job has expired and will not start. Maintenance archives it while a worker is running."),
-        "",
-    ),
-    WaitCause.LEASE_EXPIRED: (
-        gettext_noop(
-            "The lease has expired: the worker has died or is frozen, or the handler missed its heartbeat. Maintenance "
-            "reclaims the job while another worker is running."
-        ),
-        _LIST_WORKERS,
-    ),
-    WaitCause.QUEUE_PAUSED: (gettext_noop("The queue is paused."), "pgbroker_queues resume %(queue)s%(database)s"),
-    WaitCause.NO_WORKER: (gettext_noop("No worker serves this queue. Start one."), _START_WORKER),
-    WaitCause.WORKERS_PAUSED: (
-        gettext_noop("An operator has paused this queue on every worker that can run the job."),
-        _LIST_WORKERS,
-    ),
-    WaitCause.UNKNOWN_TYPE: (
-        gettext_noop(
-            "No worker knows this job type. Deploy the code that defines it and restart the workers, or check their "
-            "--types and --exclude-types."
-        ),
-        "",
-    ),
-    WaitCause.TYPE_NOT_SERVED: (
-        gettext_noop("The workers of this queue don't run this job type. Start one that does."),
-        _START_WORKER,
-    ),
-    WaitCause.NEWER_VERSION: (
-        gettext_noop("The job was enqueued by newer code than this. Only a worker with that code can run it."),
-        "",
-    ),
-    WaitCause.DEPENDENCIES: (gettext_noop("Its dependencies have not all finished."), ""),
-    WaitCause.BREAKER: (gettext_noop("A circuit breaker is open."), "pgbroker_breakers list%(database)s"),
-    WaitCause.QUARANTINE: (gettext_noop("The job, its job type or its error is quarantined."), ""),
-    WaitCause.LIMIT: (gettext_noop("A limit or an earlier job in its sequence is holding it back."), ""),
-    WaitCause.ENCRYPTION_KEY: (
-        gettext_noop("The last worker had no key for its sensitive arguments. Check ENCRYPTION_KEYS."),
-        "",
-    ),
-    WaitCause.DEPLOY: (gettext_noop("Its arguments did not fit the last worker's code. It waits for a deploy."), ""),
-    WaitCause.CONNECTION: (
-        gettext_noop("The database had no connection left for the handler. The job is tried again shortly."),
-        "pgbroker_doctor%(database)s",
-    ),
-    WaitCause.NOT_DUE: (gettext_noop("It is scheduled to start in %(duration)s."), ""),
-    WaitCause.RETRY_DELAY: (gettext_noop("Its next attempt is due in %(duration)s."), ""),
-    WaitCause.RETRY_SHARE: (
-        gettext_noop("Its retry is due. While new jobs are waiting, retries only get a share of the queue."),
-        "",
-    ),
-    WaitCause.SUSPECT: (
-        gettext_noop("A worker crashed while it held this job. The job waits until it can run apart from others."),
-        "",
-    ),
-    WaitCause.WORKERS_BUSY: (
-        gettext_noop("All workers that can run it are busy. Wait, raise its priority or add a worker."),
-        _START_WORKER,
-    ),
-    WaitCause.ITS_TURN: (
-        gettext_noop("A worker is available. The job starts when the jobs ahead of it have started."),
-        "",
-    ),
-}
+from django_pgbroker.operations.queries.wait_explanations import describe_cause, find_next_step
 
 _ORDINARY = {
     WaitCause.DEPENDENCIES,
@@ -97,12 +25,12 @@ class Explanation(NamedTuple):
 
 def explain_wait(detail: JobDetail) -> list[Explanation]:
     job = detail.job
-    duration = describe_seconds(max((job.available_at - job.read_at).total_seconds(), 0))
+    seconds_left = (job.available_at - job.read_at).total_seconds()
     database = f" --database {quote(job._state.db)}" if job._state.db != get_settings().database else ""
-    names = {"queue": quote(job.queue.name), "database": database}
+    steps = {cause: find_next_step(cause, job.queue.name) for cause in detail.wait_causes}
     return [
-        Explanation(cause, _(text) % {"duration": duration}, f"manage.py {command % names}" if command else None)
-        for cause, (text, command) in ((cause, _TEXTS[cause]) for cause in detail.wait_causes)
+        Explanation(cause, describe_cause(cause, seconds_left), f"manage.py {step + database}" if step else None)
+        for cause, step in steps.items()
     ]
 
 

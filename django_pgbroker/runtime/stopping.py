@@ -20,6 +20,13 @@ def ignore_signals() -> None:
         signal.signal(number, signal.SIG_IGN)
 
 
+def exit_on_early_sigterm() -> None:
+    """Let SIGTERM end a container's first process while it starts. Linux drops the signal if that has no handler."""
+    is_main_thread = threading.current_thread() is threading.main_thread()
+    if os.getpid() == 1 and is_main_thread and signal.getsignal(signal.SIGTERM) is signal.SIG_DFL:
+        signal.signal(signal.SIGTERM, lambda number, _frame: os._exit(128 + number))
+
+
 def exit_after(seconds: float, status: int) -> None:
     """End the process if it still runs after ``seconds``. A handler's threads and locks could keep it alive forever."""
     timer = threading.Timer(seconds, os._exit, [status])

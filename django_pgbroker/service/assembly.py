@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from contextlib import AbstractContextManager
 
 from django_pgbroker.maintenance.base import MaintenanceTask
+from django_pgbroker.maintenance.catching_up import CatchUp, adapt_to_burst
 from django_pgbroker.maintenance.election import Election
 from django_pgbroker.maintenance.registry import ALL_TASKS
 from django_pgbroker.maintenance.runner import MaintenanceRunner
@@ -22,9 +23,12 @@ class WorkerService:
         self._exited = threading.Event()
         self.runner: MaintenanceRunner | None = None
         if tasks:
+            tasks = adapt_to_burst(tasks) if worker.options.is_burst else tasks
             alias, name = worker.options.database, worker.options.name
             self.runner = MaintenanceRunner(alias, tasks, self._exited, label=name, election=Election(worker, tasks))
             worker.health.maintenance_failure = self.runner.describe_failure
+            if worker.options.until_empty:
+                worker.leftovers.maintenance = CatchUp(worker, self.runner, tasks)
 
     def run(self, checking: AbstractContextManager[None] | None = None) -> int:
         """Return the worker's exit status. ``checking`` replaces the default report on the project's setup."""

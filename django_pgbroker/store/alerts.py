@@ -35,7 +35,7 @@ def save_alerts(gateway: Gateway, alerts: Collection[Alert], now: datetime, chan
 
 
 def list_unsent_alerts(gateway: Gateway, channel: str, kinds: Iterable[str]) -> list[Alert]:
-    """Return the alerts that a channel has not received, or none while it is paused."""
+    """Return the alerts that a channel has not received."""
     params = {"channel": channel, "kinds": array_of_texts(kinds), "days": KEPT_DAYS, "batch": _MAX_UNSENT}
     return [Alert(*row) for row in gateway.fetch("list_unsent_alerts", params)]
 
@@ -47,6 +47,19 @@ def pause_channel(gateway: Gateway, channel: str) -> None:
 
 def extend_pause(gateway: Gateway, channel: str, seconds: float) -> None:
     gateway.execute("extend_alert_pause", {"channel": channel, "seconds": min(seconds, _MAX_RETRY_AFTER_SECONDS)})
+
+
+def is_channel_paused(gateway: Gateway, channel: str) -> bool:
+    return bool(gateway.fetch("find_paused_channel", {"channel": channel}))
+
+
+def offer_channel(gateway: Gateway, channel: str) -> None:
+    gateway.execute("offer_alert_channel", {"channel": channel})
+
+
+def take_over_channel(gateway: Gateway, channel: str) -> bool:
+    """Reserve a paused channel if the last attempt has failed, and return whether it has."""
+    return bool(gateway.execute("take_over_alert_channel", {"channel": channel}))
 
 
 def mark_sent(gateway: Gateway, channel: str, alerts: Collection[Alert]) -> None:

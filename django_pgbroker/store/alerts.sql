@@ -35,7 +35,7 @@ set details = excluded.details,
 
 
 -- name: list_unsent_alerts
--- purpose: read the alerts that a channel has not received, unless the channel is paused
+-- purpose: read the alerts that a channel has not received
 -- params:  channel text, kinds text[], days int (the age at which an alert is dropped), batch bigint
 -- returns: kind, subject, details, occurred_at, raised_at
 -- moves:
@@ -47,11 +47,18 @@ where unsent <> '[]'
   and raised_at > (select pgbroker.clock() - %(days)s::int * interval '1 day')
   and unsent ? %(channel)s::text
   and kind = any (%(kinds)s::text[])
-  and not exists (
-      select from pgbroker.alert_channel where name = %(channel)s::text and paused_until > pgbroker.clock()
-  )
 order by raised_at
 limit %(batch)s::bigint;
+
+
+-- name: find_paused_channel
+-- purpose: find whether a channel is paused
+-- params:  channel text
+-- returns: name; no row if it isn't
+-- moves:
+-- locks:   none
+-- index:   alert_channel_pkey
+select name from pgbroker.alert_channel where name = %(channel)s::text and paused_until > pgbroker.clock();
 
 
 -- name: pause_alert_channel
@@ -84,6 +91,32 @@ on conflict (name) do update set paused_until = excluded.paused_until, pause = e
 update pgbroker.alert_channel
 set paused_until = greatest(paused_until, pgbroker.clock() + %(seconds)s::float8 * interval '1 second')
 where name = %(channel)s::text;
+
+
+-- name: offer_alert_channel
+-- purpose: record that the attempt for which a channel was paused has failed, so that another process can try at once
+-- params:  channel text
+-- returns: nothing
+-- moves:
+-- locks:   the row of the offer
+-- index:   alert_channel_pkey
+-- The offer is a copy of the channel's row. It is valid until that changes, as it does with any release's next attempt.
+insert into pgbroker.alert_channel (name, paused_until, pause)
+select 'failed ' || name, paused_until, pause from pgbroker.alert_channel where name = %(channel)s::text
+on conflict (name) do update set paused_until = excluded.paused_until, pause = excluded.pause;
+
+
+-- name: take_over_alert_channel
+-- purpose: reserve a paused channel that was offered, without doubling its pause; the caller holds the maintenance task's lock
+-- params:  channel text
+-- returns: nothing; no row is changed without a valid offer
+-- moves:
+-- locks:   the channel's row
+-- index:   alert_channel_pkey
+update pgbroker.alert_channel
+set paused_until = pgbroker.clock() + pause
+where name = %(channel)s::text
+  and paused_until = (select paused_until from pgbroker.alert_channel where name = 'failed ' || %(channel)s::text);
 
 
 -- name: mark_alerts_sent

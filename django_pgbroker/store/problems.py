@@ -16,6 +16,7 @@ from django_pgbroker.domain.alerts.rules import (
 from django_pgbroker.domain.worker_status import LOST_AFTER_HEARTBEATS
 from django_pgbroker.store.arrays import array_of_datetimes, array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
+from django_pgbroker.store.live_workers import list_served_queues
 
 #: Counts stop at these numbers.
 MAX_DUE_JOBS = 1_000
@@ -107,10 +108,9 @@ def measure_worker_absence(gateway: Gateway) -> tuple[float | None, datetime]:
 
 
 def find_unserved_queues(gateway: Gateway | CallerGateway) -> list[UnservedQueue]:
-    """Return the unpaused queues that have due jobs and no live worker, ordered by name."""
-    return [
-        UnservedQueue(*row) for row in gateway.fetch("find_unserved_queues", {**_LOST_AFTER, "bound": MAX_DUE_JOBS})
-    ]
+    """Return the unpaused queues that have due jobs and no worker that takes them, ordered by name."""
+    params = {**_LOST_AFTER, "served": array_of_texts(list_served_queues(gateway)), "bound": MAX_DUE_JOBS}
+    return [UnservedQueue(*row) for row in gateway.fetch("find_unserved_queues", params)]
 
 
 def count_new_dead_letters(gateway: Gateway | CallerGateway, bound: int = MAX_DEAD_LETTERS) -> list[NewDeadLetters]:

@@ -9,7 +9,7 @@ correlation_id is distinct from 'pgbroker.error-report.last'
 -- fragment: worker_absences
 -- The CTE "absence": each worker's queues, and for how many seconds it has been gone (0 if it is live).
 absence as materialized (
-    select queues, case
+    select queues, least(draining_at, drain_requested_at, stop_requested_at) as draining_at, case
         when stopped_at is null
             and heartbeat_at > (select pgbroker.clock()) - heartbeat_seconds * %(lost_after)s::float8 * interval '1 second'
             then 0
@@ -42,18 +42,23 @@ select min(seconds), pgbroker.clock() from absence;
 
 
 -- name: find_unserved_queues
--- purpose: list the unpaused queues that have due jobs and no live worker
--- params:  lost_after float8 (heartbeats), bound bigint (jobs counted per queue and state)
+-- purpose: list the unpaused queues that have due jobs and no worker that takes them
+-- params:  served text[] (the queues that have one), lost_after float8 (heartbeats), bound bigint (jobs counted per queue and state)
 -- returns: id, name, jobs, the names of their types, the longest wait in seconds, and the part of it without a worker
 -- moves:
 -- locks:   none
 -- index:   job_claim, job_due, job_payload_pkey
 -- It reads the jobs, because without a worker nothing may be sampling the queues or making due jobs pending.
+-- A live worker is absent since it began to drain. One that has only paused the queue isn't absent, so no alert is raised.
 with {{ worker_absences }},
 unserved as materialized (
-    select id, name, (select min(seconds) from absence where queues ? queue.name) as absent_seconds
+    select id, name, (
+        select min(coalesce(nullif(seconds, 0), date_part('epoch', pgbroker.clock() - draining_at), 0))
+        from absence
+        where queues ? queue.name
+    ) as absent_seconds
     from pgbroker.queue
-    where paused_at is null and not exists (select from absence where seconds = 0 and queues ? queue.name)
+    where paused_at is null and name <> all (%(served)s::text[])
 )
 select
     unserved.id, unserved.name, due.jobs,

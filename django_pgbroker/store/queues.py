@@ -8,6 +8,7 @@ from psycopg.pq import Escaping
 from django_pgbroker.domain.names import REORDER_JOB_TYPE
 from django_pgbroker.domain.validation import NOT_GIVEN, TimeSpec
 from django_pgbroker.store.gateway import CallerGateway, Gateway
+from django_pgbroker.store.live_workers import list_served_queues
 
 
 def pause_queue(  # noqa: PLR0917
@@ -76,13 +77,14 @@ def find_paused_reorders(gateway: Gateway) -> dict[int, str]:
 
 def find_queue_status(gateway: CallerGateway, queue: str) -> tuple[bool, bool]:
     """Return whether a queue is paused, and whether a live worker serves it."""
-    [(is_paused, is_served)] = gateway.fetch("find_queue_status", {"queue": queue})
-    return is_paused, is_served
+    [(is_paused,)] = gateway.fetch("is_queue_paused", {"queue": queue})
+    return is_paused, queue in list_served_queues(gateway)
 
 
 def find_served_queues(gateway: CallerGateway) -> list[str]:
     """Return the names of the queues that workers are claiming from."""
-    return [name for (name,) in gateway.fetch("find_served_queues")]
+    served = list_served_queues(gateway)
+    return [name for (name,) in gateway.fetch("list_active_queues") if name in served]
 
 
 def send_notifications(gateway: Gateway, channel: str, queues: Iterable[str]) -> None:

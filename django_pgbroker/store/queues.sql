@@ -229,20 +229,18 @@ where queue.paused_at is not null
   and waiting.job_type_id = (select id from pgbroker.job_type where name = %(job_type)s::text);
 
 
--- name: find_queue_status
--- purpose: check whether a queue's jobs are being claimed
+-- name: is_queue_paused
+-- purpose: check whether a queue is paused
 -- params:  queue text
--- returns: whether it is paused, whether a live worker serves it
+-- returns: one boolean
 -- moves:
 -- locks:   none
 -- index:   queue_name_key
-select
-    exists (select from pgbroker.queue where name = %(queue)s::text and paused_at is not null),
-    exists (select from pgbroker.worker where stopped_at is null and jsonb_exists(queues, %(queue)s::text));
+select exists (select from pgbroker.queue where name = %(queue)s::text and paused_at is not null);
 
 
--- name: find_served_queues
--- purpose: list the queues that have a live worker and are neither paused nor held by their circuit breaker
+-- name: list_active_queues
+-- purpose: list the queues that are neither paused nor held by their circuit breaker
 -- params:
 -- returns: name
 -- moves:
@@ -251,9 +249,5 @@ select
 select name
 from pgbroker.queue
 where paused_at is null
-  and exists (
-      select from pgbroker.worker
-      where stopped_at is null and jsonb_exists(queues, queue.name) and not jsonb_exists(paused_queues, queue.name)
-  )
   and not exists (select from pgbroker.breaker where state > {{ breaker.closed }} and queue_id = queue.id)
 order by name;

@@ -6,6 +6,7 @@ from typing import NamedTuple
 from django_pgbroker.domain.worker_status import LOST_AFTER_HEARTBEATS
 from django_pgbroker.store.arrays import array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
+from django_pgbroker.store.live_workers import list_live_workers
 
 #: The number of pending jobs scanned per queue. Only jobs at the head of a queue slow down claims.
 _HEAD = 1_000
@@ -54,10 +55,16 @@ class UnservedTypeRow(NamedTuple):
 def find_unserved_types(gateway: Gateway | CallerGateway, batch: int) -> list[UnservedTypeRow]:
     """Return the job types that live workers run, but not in the queue where their jobs wait. Most jobs first.
 
-    The first ``batch`` jobs of each queue are scanned.
+    The first ``batch`` jobs of each queue are scanned. Jobs that a pause or a restart holds back are left out.
     """
-    params = {"batch": batch, "lost_after": float(LOST_AFTER_HEARTBEATS)}
-    return [UnservedTypeRow(*row) for row in gateway.fetch("find_unserved_types", params)]
+    rows = gateway.fetch("count_pending_types", {"batch": batch})
+    workers = list_live_workers(gateway, {row[0] for row in rows}) if rows else []
+    return [
+        UnservedTypeRow(queue, name, waiting)
+        for type_id, queue, name, waiting in rows
+        if (knowing := [each for each in workers if type_id in each.job_type_ids])
+        and not any(queue in each.open_queues or queue in each.held_queues for each in knowing)
+    ]
 
 
 def find_unknown_types(

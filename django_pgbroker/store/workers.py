@@ -102,10 +102,10 @@ def record_heartbeat(
 
 
 def try_maintenance_lease(
-    gateway: Gateway, worker_id: int, group: int, count: int, seconds: float
+    gateway: Gateway, worker_id: int, group: int, count: int, seconds: float, *, preferred: int | None = None
 ) -> tuple[bool, float]:
     """Return whether the worker is one of ``count`` to run maintenance, and when to ask again (within ``seconds``)."""
-    params = {"worker_id": worker_id, "group": group, "count": count, "seconds": float(seconds)}
+    params = {"worker_id": worker_id, "group": group, "count": count, "seconds": float(seconds), "preferred": preferred}
     with gateway.pipelined_transaction():
         gateway.send("limit_lock_wait")
         answer = gateway.send("try_maintenance_lease", params)
@@ -138,14 +138,16 @@ def find_pending_types(gateway: Gateway | CallerGateway, queue_id: int) -> list[
     return sorted(name for (name,) in gateway.fetch("find_pending_types", {"queue_id": queue_id}))
 
 
-def has_unfinished_work(gateway: Gateway, queue_id: int, versions: Mapping[int, int]) -> bool:
+def has_unfinished_work(
+    gateway: Gateway, queue_id: int, versions: Mapping[int, int], *, only_due: bool = False
+) -> bool:
     """Return whether a queue has unfinished jobs of these types. ``versions`` maps type IDs to maximum versions."""
     params = {
         "queue_id": queue_id,
         "job_type_ids": array_of_integers(versions),
         "versions": array_of_integers(versions.values()),
     }
-    return bool(gateway.fetch_one("find_unfinished_work", params)[0])
+    return bool(gateway.fetch_one("find_due_work" if only_due else "find_unfinished_work", params)[0])
 
 
 @dataclass(frozen=True)

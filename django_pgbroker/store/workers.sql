@@ -111,18 +111,22 @@ select set_config('lock_timeout', '200ms', true);
 
 -- name: try_maintenance_lease
 -- purpose: get, renew or give up a worker's lease on running the maintenance tasks
--- params:  worker_id bigint, group bigint, count bigint (the leases per group), seconds float8 (the longest interval)
+-- params:  worker_id bigint, group bigint, count bigint (the leases per group), seconds float8 (the longest interval),
+--          preferred bigint (or null: a group whose leases make this group's unnecessary)
 -- returns: whether to run the tasks, the seconds until the next call
 -- moves:
 -- locks:   the worker's row, skipped if it is locked
 -- index:   worker_live, worker_pkey
 -- Workers that ask at the same time can all get a lease. At the next call, only the oldest workers keep theirs.
 -- Before a schedule with a short grace period is due, the interval shrinks, so that a takeover doesn't miss its run.
-with holder as materialized (
-    select id
+with lease as materialized (
+    select id, maintenance_group
     from pgbroker.worker
-    where stopped_at is null and maintenance_group = %(group)s::bigint
+    where stopped_at is null
       and maintains_until between pgbroker.clock() and pgbroker.clock() + 4 * %(seconds)s::float8 * interval '1 second'
+),
+holder as materialized (
+    select id from lease where maintenance_group = %(group)s::bigint
 ),
 soon as materialized (
     select (definition ->> 'grace')::float8 as grace
@@ -133,7 +137,10 @@ soon as materialized (
     limit 200
 ),
 answer as materialized (
-    select count(*) < %(count)s::bigint as is_elected,
+    select
+        count(*) < %(count)s::bigint
+            and not exists (select from lease where maintenance_group = %(preferred)s::bigint and id <> %(worker_id)s::bigint)
+            as is_elected,
         least(%(seconds)s::float8, (select min(grace) / 8 from soon where grace >= 1)) as seconds
     from holder
     where id < %(worker_id)s::bigint or %(worker_id)s::bigint not in (select id from holder)
@@ -228,6 +235,29 @@ select
         where queue_id = %(queue_id)s::bigint and state = {{ job.running }} and job_type_id = any (%(job_type_ids)s::bigint[])
           and {{ is_known_version({{ payload_version }}) }}
     );
+
+
+-- name: find_due_work
+-- purpose: check whether an unpaused queue has jobs that this worker could run now, or that only wait for a rate limit, for --burst
+-- params:  queue_id bigint, job_type_ids bigint[], versions bigint[]
+-- returns: one boolean
+-- moves:
+-- locks:   none
+-- index:   job_claim, job_due, job_parked
+select (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bigint) and exists (
+    select
+    from (
+        select id, job_type_id, expires_at from pgbroker.job where queue_id = %(queue_id)s::bigint and state = {{ job.pending }}
+        union all
+        select id, job_type_id, expires_at from pgbroker.job
+        where queue_id = %(queue_id)s::bigint and state = {{ job.scheduled }} and available_at <= (select pgbroker.clock())
+        union all
+        select id, job_type_id, expires_at from pgbroker.job
+        where queue_id = %(queue_id)s::bigint and state = {{ job.parked }} and parked_on > 0 and parked_reason = {{ parked.rate }}
+    ) as job
+    where job_type_id = any (%(job_type_ids)s::bigint[]) and expires_at > (select pgbroker.clock())
+      and {{ is_known_version({{ payload_version }}) }}
+);
 
 
 -- name: lock_worker

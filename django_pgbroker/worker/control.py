@@ -70,7 +70,7 @@ class Controller:
         return self._pools.running_ids()
 
     def full_executors(self) -> list[str]:
-        return [pool.kind.value for pool in self._pools if len(pool.running_ids()) >= pool.capacity]
+        return [kind.value for kind in self._dispatcher.full_pools()]
 
     def on_notification(self, payload: str | None) -> None:
         """Wake a queue's pollers. For a cancellation or a breaker change, send a heartbeat to fetch the details."""

@@ -37,6 +37,9 @@ _CAPACITY_UNITS = {
     ExecutorKind.PROCESS: ("child process", "child processes"),
 }
 
+#: How often a long run of ``--burst`` does what a new run from cron would have done.
+BURST_INTERVAL_SECONDS = 60.0
+
 
 @dataclass(frozen=True)
 class QueueShare:
@@ -62,6 +65,7 @@ class WorkerOptions:
         child_processes: The size of the process pool.
         database: The alias of the jobs database.
         until_empty: Exit when the queues have no jobs that this worker could run, now or later.
+        is_burst: With ``until_empty``, only wait for the jobs that are due.
         types: Names or patterns of the job types to run. Empty means all.
         exclude_types: Names or patterns of the job types to skip.
         is_strict: Serve the queues in order instead of by weight.
@@ -94,6 +98,7 @@ class WorkerOptions:
     max_connections: int | None = None
     spare_connections: int = 0
     has_run_checks: bool = False
+    is_burst: bool = False
 
     def __post_init__(self) -> None:
         if not 1 <= self.concurrency <= MAX_SLOTS:

@@ -241,10 +241,13 @@ class Session:
                 poller.schedule.expect_share(Share(jobs), now)
 
     def has_unfinished_work(self) -> bool:
-        """Return whether a queue has jobs that this worker could run, now or later."""
+        """Return whether a queue has jobs that this worker could run now or, without ``--burst``, later."""
         return any(
             has_unfinished_work(
-                self.gateway, queue_id, {type_id: each.version for type_id, each in self._find_runnable(name).items()}
+                self.gateway,
+                queue_id,
+                {type_id: each.version for type_id, each in self._find_runnable(name).items()},
+                only_due=self.options.is_burst,
             )
             for queue_id, name in self.directory.queues.items()
         )

@@ -19,6 +19,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.worker.handlers.debugger import subprocess_stdin
+from django_pgbroker.worker.options import BURST_INTERVAL_SECONDS
 from django_pgbroker.worker.shutdown import RECYCLED
 
 MAX_PROCESSES = 64
@@ -47,6 +48,8 @@ class WorkerSlot:
     due_at: float = 0.0
     status: int = 0
     is_finished: bool = False
+    #: It had nothing left to do, and starts again only if another worker is still running at ``due_at``.
+    is_idle: bool = False
     backoff: BackoffTimer = field(default_factory=lambda: BackoffTimer(_FIRST_WAIT_SECONDS, _MAX_WAIT_SECONDS))
 
 
@@ -54,7 +57,8 @@ class Supervisor:
     """Keep ``processes`` workers running. With ``until_empty``, a worker that exits with 0 is not restarted.
 
     ``command`` returns a worker's command line from its number (starting at 1) and its control pipe's descriptor.
-    When all workers have finished, they start again if ``has_new_jobs()``.
+    When all workers have finished, they start again if ``has_new_jobs()``. With ``is_burst``, those that have finished
+    also start again every minute while another runs, because that one may not serve their database.
     """
 
     def __init__(
@@ -63,12 +67,14 @@ class Supervisor:
         command: Callable[[int, int], Sequence[str]],
         *,
         until_empty: bool = False,
+        is_burst: bool = False,
         has_new_jobs: Callable[[], bool] = lambda: False,
         shares_stdin: bool = False,
     ) -> None:
         self.stopping = Stopping()
         self._command = command
         self._until_empty = until_empty
+        self._is_burst = is_burst
         self._has_new_jobs = has_new_jobs
         self._stdin = None if shares_stdin else subprocess_stdin()
         self._slots = [WorkerSlot(number) for number in range(1, processes + 1)]
@@ -92,7 +98,7 @@ class Supervisor:
 
     def _is_busy(self) -> bool:
         is_draining = self.stopping.drain.is_set()
-        return any(slot.process or not (slot.is_finished or is_draining) for slot in self._slots)
+        return any(slot.process or not (slot.is_finished or slot.is_idle or is_draining) for slot in self._slots)
 
     def _start_over(self) -> bool:
         if not self._until_empty or self.stopping.drain.is_set() or not self._has_new_jobs():
@@ -117,7 +123,7 @@ class Supervisor:
                 self._start(slot)
 
     def _start(self, slot: WorkerSlot) -> None:
-        slot.started_at = time.monotonic()
+        slot.started_at, slot.is_idle = time.monotonic(), False
         try:
             reader, writer = os.pipe()
         except OSError as error:
@@ -177,10 +183,18 @@ class Supervisor:
         elif self.stopping.drain.is_set():
             # SIGTERM can arrive before the worker installs its handler, when it holds no jobs.
             slot.status, slot.is_finished = 0 if code == -signal.SIGTERM else _exit_status(code), True
+        elif code == 0 and self._is_burst:
+            # All start at the full minute. At different times, one of many might always be running.
+            slot.status, slot.is_idle, slot.due_at = 0, True, _next_full_minute(slot.started_at)
         elif code == 0 and self._until_empty:
             slot.status, slot.is_finished = 0, True
         else:
             self._schedule_restart(slot, f"A worker process exited with status {code}", _exit_status(code))
+
+
+def _next_full_minute(after: float) -> float:
+    """Both times are on the monotonic clock."""
+    return after + BURST_INTERVAL_SECONDS - (after + time.time() - time.monotonic()) % BURST_INTERVAL_SECONDS
 
 
 def _exit_status(code: int) -> int:

@@ -32,6 +32,7 @@ from django_pgbroker.worker.handlers.hygiene import check_pooled_connections
 from django_pgbroker.worker.handlers.middleware import require_middleware
 from django_pgbroker.worker.health import HealthState
 from django_pgbroker.worker.leases import LEASES_NOT_KEPT, LeaseKeeper
+from django_pgbroker.worker.leftovers import Leftovers
 from django_pgbroker.worker.options import WorkerOptions
 from django_pgbroker.worker.pacing import Pacer
 from django_pgbroker.worker.pools.factory import PoolFactory, make_pools
@@ -89,6 +90,7 @@ class Worker:
         self._queues_checked_at = time.monotonic()
         self._late_commits = LateCommitRecovery()
         self._run_groups = RunGroupUpdater()
+        self.leftovers = Leftovers()
         self._recycler = Recycler(
             options.max_jobs, options.max_memory_mb, options.max_hung or max(1, options.concurrency // 2)
         )
@@ -137,6 +139,10 @@ class Worker:
         if self.stopping.abort.is_set() or self._drain.has_unreleased_jobs:
             return 1
         return RECYCLED if self._recycler.reason else 0
+
+    def poll_now(self) -> None:
+        """Poll every queue. Any thread can call this."""
+        self._state.inbox.wake()
 
     def change_options(self, options: WorkerOptions) -> None:
         """Serve the queues and job types of ``options`` from the next poll cycle on. Any thread can call this."""
@@ -262,12 +268,12 @@ class Worker:
             return False
         if self.stopping.drain.is_set():
             return True
-        if self._run_groups.seconds_left is not None:
+        if self._run_groups.seconds_left is not None or self.leftovers.awaits_maintenance:
             return False
         if not self.options.until_empty or not all(poller.is_empty or poller.is_paused for poller in session.pollers):
             return False
         try:
-            if self._add_new_queues(session) or session.has_unfinished_work():
+            if self._add_new_queues(session) or self.leftovers.exist(session):
                 return False
             session.log_remaining_jobs()
         except psycopg.Error as error:
@@ -432,6 +438,8 @@ class Worker:
         unusual = [(each, claim) for each, claim in finished if each.outcome is not completed or claim.run_group_id]
         self._run_groups.record(unusual, report.parents_to_retry)
         self._recycler.record_finished(len(finished) - sum(result.outcome is Outcome.RELEASED for result, _ in unusual))
+        if self.options.is_burst:
+            self.leftovers.record(result for result, _ in finished)
         send_outcome_signals(
             finished,
             session.directory,

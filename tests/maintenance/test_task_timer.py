@@ -22,19 +22,23 @@ class Hourly(MaintenanceTask):
         return TickResult(0)
 
 
+def wait_of(timer):
+    return timer.find_due_time(is_elected=True)
+
+
 def test_first_tick_comes_soon_despite_long_interval():
-    assert all(TaskTimer(Hourly()).wait_seconds <= 2 for _ in range(50))
+    assert all(wait_of(TaskTimer(Hourly())) <= 2 for _ in range(50))
 
 
 def test_first_tick_is_jittered():
-    assert len({round(TaskTimer(Hourly()).wait_seconds, 3) for _ in range(50)}) > 10
+    assert len({round(wait_of(TaskTimer(Hourly())), 3) for _ in range(50)}) > 10
 
 
 def test_next_tick_is_within_ten_percent_of_interval():
     pace = TaskTimer(Hourly())
     for _ in range(50):
         pace.reschedule(has_more=False)
-        assert 3200 < pace.wait_seconds <= 3960
+        assert 3200 < wait_of(pace) <= 3960
 
 
 def test_later_ticks_are_jittered():
@@ -42,14 +46,14 @@ def test_later_ticks_are_jittered():
     waits = set()
     for _ in range(50):
         pace.reschedule(has_more=False)
-        waits.add(round(pace.wait_seconds))
+        waits.add(round(wait_of(pace)))
     assert len(waits) > 10
 
 
 def test_has_more_schedules_next_tick_immediately():
     pace = TaskTimer(Hourly())
     pace.reschedule(has_more=True)
-    assert pace.wait_seconds <= 0.1
+    assert wait_of(pace) <= 0.1
 
 
 def test_failures_back_off_up_to_a_minute():
@@ -57,7 +61,7 @@ def test_failures_back_off_up_to_a_minute():
     waits = []
     for _ in range(12):
         pace.record_failure(is_timeout=False)
-        waits.append(pace.wait_seconds)
+        waits.append(wait_of(pace))
     assert waits[0] <= 1
     assert waits[3] >= 3.9
     assert 29 <= waits[-1] <= 60

@@ -26,9 +26,9 @@ from tests.fixtures.schedules import NOON, begin_scheduler
 SKIPPABLE = [task for task in ALL_TASKS if task.max_skip_seconds]
 
 
-@pytest.fixture
-def loop(broker_database, monkeypatch):
-    """A runner on a simulated clock, after the first run of each task. ``advance()`` returns the tasks that ran."""
+@pytest.fixture(params=[min, max], ids=["least jitter", "most jitter"])
+def loop(request, broker_database, monkeypatch):
+    """A runner on a simulated clock. Each task has run and is due again. ``advance()`` returns the tasks that ran."""
     loop = SimpleNamespace(now=0.0, checks=0)
 
     def counted_find_work(*arguments):
@@ -43,12 +43,16 @@ def loop(broker_database, monkeypatch):
         loop.now = end
         return {name for name, totals in runner.totals.items() if totals.runs > before[name]}
 
-    for module in (timing, timing):
-        monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: loop.now))
+    def advance_to_last_task():
+        return advance(max(each.due_at for each in runner._timers) - loop.now)
+
+    monkeypatch.setattr(timing, "time", SimpleNamespace(monotonic=lambda: loop.now))
+    monkeypatch.setattr(timing, "_jitter", request.param)
     monkeypatch.setattr(timing, "find_work", counted_find_work)
     loop.runner = runner = MaintenanceRunner("default", SKIPPABLE, threading.Event())
     loop.advance = advance
-    assert advance(20) == set(runner.totals)
+    assert advance_to_last_task() == set(runner.totals)
+    advance_to_last_task()
     loop.checks = 0
     yield loop
     runner._disconnect()

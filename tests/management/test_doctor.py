@@ -369,6 +369,7 @@ def test_unprivileged_role_reports_the_checks_it_cannot_run(subject, other_gatew
         "deadlocks",
         "held_jobs",
         "interrupted_jobs",
+        "stalled_jobs",
         "quarantine",
         "retention",
         "rights",

@@ -66,7 +66,7 @@ def test_nothing_is_reported_without_live_workers(rows, run_check, shop):
 @pytest.mark.drill
 def test_query_uses_the_claim_index(rows, run_check, shop):
     reset_statistics()
-    text = statement("find_unserved_types").text % {"batch": 100, "lost_after": 5.0}
+    text = statement("count_pending_types").text % {"batch": 100}
     gateway = open_gateway("default", "test plan")
     plan = "\n".join(row[0] for row in gateway.connection.execute(f"explain {text}").fetchall())
     gateway.connection.close()

@@ -9,8 +9,8 @@ from django_pgbroker.domain.failures.breakers import BreakerState
 from django_pgbroker.domain.sensitive import WAITING_FOR_KEY
 from django_pgbroker.domain.states import WAITING_FOR_CONNECTION, WAITING_FOR_DEPLOY, JobState, Outcome, ParkedReason
 from django_pgbroker.models import JobType, Queue
+from django_pgbroker.operations.queries import wait_explanations
 from django_pgbroker.operations.queries.wait_causes import WaitCause
-from django_pgbroker.presenters import wait_causes
 from tests import factories
 from tests.management.commands import jobs, run_suggested_commands
 from tests.worker.handlers import declare
@@ -112,4 +112,4 @@ def test_the_text_has_the_cause_and_the_command_to_start_a_worker():
     assert no_worker["next_step"] == "manage.py pgbroker_worker --queues exports"
     assert all(text in out for text in (no_worker["message"], no_worker["next_step"], not_due["message"]))
     assert causes(factories.ArchivedJobFactory()) == []
-    assert set(wait_causes._TEXTS) == set(WaitCause)
+    assert set(wait_explanations._TEXTS) == set(WaitCause)

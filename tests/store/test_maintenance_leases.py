@@ -36,7 +36,7 @@ def test_a_lease_passes_on_and_does_not_return(gateway, rows, workers, change):
 
 def test_a_race_elects_too_many_until_the_next_call(gateway, other_gateway, workers):
     with other_gateway.transaction():
-        params = {"worker_id": workers[0], "group": 1, "count": 2, "seconds": 600.0}
+        params = {"worker_id": workers[0], "group": 1, "count": 2, "seconds": 600.0, "preferred": None}
         assert other_gateway.fetch_one("try_maintenance_lease", params)[0]
         assert elect(gateway, *workers[1:]) == [True, True]
     assert elect(gateway, *workers) == [True, True, False]

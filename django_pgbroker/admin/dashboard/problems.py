@@ -23,17 +23,17 @@ class Row(NamedTuple):
 
 
 def find_problems(viewer: Viewer, queues: Sequence[QueueStatus], latencies: Mapping[str, Latency]) -> list[Row]:
-    def show(part: str | Link) -> str:
+    def show(part: str | Link, kind: ProblemKind) -> str:
         if isinstance(part, Link):
             return viewer.link(shorten(part.text, 90), part.model, part.pk, **part.filters)
-        return shorten(part)
+        return part if kind is ProblemKind.STALLED_JOBS else shorten(part)
 
     return [
         Row(
             each.label,
             each.tone,
-            show(each.subject),
-            format_html_join(" · ", "{}", [(show(part),) for part in each.details if part]),
+            show(each.subject, each.kind),
+            format_html_join(" · ", "{}", [(show(part, each.kind),) for part in each.details if part]),
             f"manage.py {each.command}" if each.kind is ProblemKind.NO_WORKER else "",
         )
         for each in list_problems(viewer.rows, queues, latencies)

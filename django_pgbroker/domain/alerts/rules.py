@@ -31,6 +31,7 @@ class AlertKind(StrEnum):
     NO_WORKERS = "no_workers"
     UNSERVED_QUEUE = "unserved_queue"
     UNKNOWN_TYPE = "unknown_type"
+    STALLED_JOBS = "stalled_jobs"
     DEAD_LETTERS = "dead_letters"
     FAILING_JOBS = "failing_jobs"
     INTERRUPTED_JOBS = "interrupted_jobs"
@@ -47,7 +48,7 @@ ABOUT_WORKERS = frozenset(
 )
 
 #: These kinds last until they are resolved. The others are events.
-CONDITIONS = ABOUT_WORKERS | {AlertKind.FAILING_JOBS}
+CONDITIONS = ABOUT_WORKERS | {AlertKind.FAILING_JOBS, AlertKind.STALLED_JOBS}
 
 #: The rows don't show when these conditions began, so they must be observed for the whole ``TOLERANCE``.
 _OBSERVED = frozenset({AlertKind.UNKNOWN_TYPE, AlertKind.SLOW_QUEUE})

@@ -13,6 +13,7 @@ from django_pgbroker.domain.text import make_printable
 from django_pgbroker.maintenance.alerts import Alerter
 from django_pgbroker.maintenance.error_groups import ErrorAggregator
 from django_pgbroker.maintenance.runner import MaintenanceRunner
+from django_pgbroker.maintenance.stalls import QuietStallMonitor
 from django_pgbroker.management.base import BrokerCommand, add_database_option
 from django_pgbroker.management.errors import printable_message
 from django_pgbroker.operations.alerts.channels import (
@@ -71,7 +72,8 @@ class Command(BrokerCommand):
                 deliveries.append(delivery)
 
         # A worker that has exited may have left errors that aren't in their groups yet.
-        runner = MaintenanceRunner(options.database, [ErrorAggregator, SingleCheck], threading.Event(), label="alerts")
+        tasks = (ErrorAggregator, QuietStallMonitor, SingleCheck)
+        runner = MaintenanceRunner(options.database, tasks, threading.Event(), label="alerts")
         try:
             runner.run_once()
         except psycopg.Error as error:

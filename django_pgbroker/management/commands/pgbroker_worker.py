@@ -34,7 +34,7 @@ from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.runtime.listener import POLLING_ADVICE
 from django_pgbroker.runtime.notifier import flush_notifications
 from django_pgbroker.runtime.poolers import Pooler
-from django_pgbroker.runtime.stopping import exit_after, ignore_signals
+from django_pgbroker.runtime.stopping import exit_after, exit_on_early_sigterm, ignore_signals
 from django_pgbroker.runtime.tracing import exit_delay, flush_spans
 from django_pgbroker.service.assembly import WorkerService
 from django_pgbroker.service.checks import check_connections, check_database, load_lazy_modules
@@ -134,6 +134,11 @@ class Command(PrintableCommand):
             help="Exit when this worker's queues have no pending, scheduled or running jobs of the types it handles.",
         )
         parser.add_argument(
+            "--burst",
+            action="store_true",
+            help="Run the schedules, jobs and maintenance tasks that are due, then exit. Use this from cron.",
+        )
+        parser.add_argument(
             "--no-maintenance",
             action="store_true",
             help="Don't run maintenance tasks. You must then run pgbroker_reaper and pgbroker_scheduler.",
@@ -174,6 +179,7 @@ class Command(PrintableCommand):
         probe: bool,
         **options: Any,
     ) -> None:
+        exit_on_early_sigterm()  # For a script that uses call_command().
         try:
             refuse_windows()
             refuse_green_threads()
@@ -253,6 +259,7 @@ class Command(PrintableCommand):
             total,
             lambda number, control_pipe: [*command, "--process", f"{number}/{total}:{control_pipe}"],
             until_empty=until_empty,
+            is_burst=workers[0].is_burst,
             has_new_jobs=partial(_has_new_jobs, workers, set()),
         )
         with self._reporting(workers, _close_connections, with_maintenance=with_maintenance):
@@ -355,10 +362,13 @@ def _read_options(
     max_memory: int | None,
     max_connections: int | None,
     reload: bool,
+    burst: bool = False,
     skip_checks: bool = True,
     **_options: Any,
 ) -> list[WorkerOptions]:
     """Return the options for each database to serve."""
+    if burst and until_empty:
+        raise CommandError("--until-empty waits for future jobs, and --burst doesn't. Remove one of them.")
     settings = get_settings()
     if reload:
         settings = replace(settings, drain_seconds=min(settings.drain_seconds, DRAIN_SECONDS))
@@ -369,7 +379,8 @@ def _read_options(
             async_concurrency,
             child_processes=count_children() if child_processes is None else child_processes,
             database=alias,
-            until_empty=until_empty,
+            until_empty=until_empty or burst,
+            is_burst=burst,
             types=() if types is None else parse_patterns(types),
             exclude_types=() if exclude_types is None else parse_patterns(exclude_types),
             is_strict=strict,

@@ -12,6 +12,8 @@ from django_pgbroker.domain.text import abridge
 from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.operations.queries.activity import ERROR_BUDGET
 from django_pgbroker.operations.queries.history_size import Cause, Forecast
+from django_pgbroker.operations.stalls.descriptions import describe_stall
+from django_pgbroker.operations.stalls.detection import Stall
 from django_pgbroker.store import problems
 from django_pgbroker.store.gateway import Gateway
 
@@ -112,6 +114,11 @@ def _describe_unknown_type(_gateway: Gateway, alert: Alert) -> Section:
         Page("job"),
         [("List the jobs", f"pgbroker_jobs list --type {shlex.quote(name)}")],
     )
+
+
+def _describe_stalled_jobs(gateway: Gateway, alert: Alert) -> Section:
+    text = describe_stall(gateway, stall := Stall(**alert.details))
+    return Section(f"No worker starts {text.subject}", text.facts, Page("job", stall.id), [("Next", text.command)])
 
 
 def _describe_dead_letters(gateway: Gateway, alert: Alert) -> Section | None:
@@ -291,6 +298,7 @@ _DESCRIBERS: dict[str, Callable[[Gateway, Alert], Section | None]] = {
     AlertKind.NO_WORKERS: _describe_no_workers,
     AlertKind.UNSERVED_QUEUE: _describe_unserved_queue,
     AlertKind.UNKNOWN_TYPE: _describe_unknown_type,
+    AlertKind.STALLED_JOBS: _describe_stalled_jobs,
     AlertKind.DEAD_LETTERS: _describe_dead_letters,
     AlertKind.FAILING_JOBS: _describe_failing_jobs,
     AlertKind.INTERRUPTED_JOBS: _describe_interrupted_jobs,

@@ -16,9 +16,11 @@ from django_pgbroker.domain.alerts.rules import (
 from django_pgbroker.operations.queries.activity import count_late_minutes, list_objectives, measure_latencies
 from django_pgbroker.operations.queries.history_size import LARGE_BYTES, forecast_history
 from django_pgbroker.operations.queries.overview import STALE_AFTER_SECONDS
+from django_pgbroker.operations.stalls.detection import list_stalls
 from django_pgbroker.store import problems
 from django_pgbroker.store.alerts import list_alerts, save_alerts
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.stalls import is_job_pending
 from django_pgbroker.store.unknown_types import find_unknown_types, find_unserved_types
 
 #: The number of rows to scan at the head of each queue, and among the dead letters for those without an error.
@@ -108,11 +110,14 @@ class _Finder:
         self._incidents = incidents
         self._failing = [each for each in stored if each.kind == AlertKind.FAILING_JOBS and each.occurred_at]
         self._already_reported: set[str] = set()
-        self._unserved = {queue.name: queue for queue in problems.find_unserved_queues(gateway)}
+        self._stored = {(each.kind, each.subject): each for each in stored}
+        # A queue that is only paused on a worker raises no alert, so it must not hide another.
+        self._unserved = {each.name: each for each in problems.find_unserved_queues(gateway) if each.unserved_seconds}
         self.by_kind: dict[AlertKind, Callable[[], Iterator[Alert]]] = {
             AlertKind.NO_WORKERS: self._find_no_workers,
             AlertKind.UNSERVED_QUEUE: self._find_unserved_queues,
             AlertKind.UNKNOWN_TYPE: self._find_unknown_types,
+            AlertKind.STALLED_JOBS: self._find_stalled_jobs,
             AlertKind.DEAD_LETTERS: self._find_dead_letters_without_error,
             AlertKind.FAILING_JOBS: self._find_failing_jobs,
             AlertKind.INTERRUPTED_JOBS: self._find_interrupted_jobs,
@@ -139,6 +144,8 @@ class _Finder:
             case AlertKind.UNKNOWN_TYPE:
                 is_unserved = any(alert.details["job_type"] in each.job_types for each in self._unserved.values())
                 return is_unserved or self._absent_seconds != 0
+            case AlertKind.STALLED_JOBS:
+                return is_job_pending(self._gateway, alert.details["id"])
             case AlertKind.DEAD_LETTERS if not alert.fingerprint:
                 return problems.describe_dead_letter(self._gateway, alert.details["id"]) is not None
             case AlertKind.OPEN_BREAKER:
@@ -175,6 +182,13 @@ class _Finder:
         for queue, name, jobs in find_unserved_types(self._gateway, _SCANNED):
             if queue not in self._unserved:
                 yield Alert(AlertKind.UNKNOWN_TYPE, f"{name} {queue}", {"job_type": name, "jobs": jobs, "queue": queue})
+
+    def _find_stalled_jobs(self) -> Iterator[Alert]:
+        """Leave out a stall that has already raised the alert for a slow queue."""
+        for each in list_stalls(self._gateway):
+            slow = self._stored.get((AlertKind.SLOW_QUEUE, each.queue))
+            if not (slow and slow.occurred_at and slow.raised_at and slow.raised_at.timestamp() > each.since):
+                yield Alert(AlertKind.STALLED_JOBS, each.subject, each._asdict())
 
     def _find_dead_letters_without_error(self) -> Iterator[Alert]:
         for each in problems.count_new_dead_letters(self._gateway, _SCANNED):

@@ -39,6 +39,7 @@ CHECKS: dict[str, Callable[[CheckContext], Finding]] = {
     "unknown_types": workers.check_unknown_types,
     "untaken_types": workers.check_unserved_types,
     "versions": workers.check_versions,
+    "stalled_jobs": stuck_jobs.check_stalled_jobs,
     "problems": stuck_jobs.check_problems,
     "dead_letters": stuck_jobs.check_dead_letters,
     "held_jobs": stuck_jobs.check_held_jobs,

@@ -10,13 +10,13 @@ from django.db.models import BooleanField, ExpressionWrapper, Q
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.options import JobOptions
-from django_pgbroker.domain.worker_status import WorkerStatus
-from django_pgbroker.models import JobType, Queue, Schedule, Worker
+from django_pgbroker.models import JobType, Queue, Schedule
 from django_pgbroker.models.clock import Clock
+from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level
 from django_pgbroker.operations.enqueue.prepare import resolve_options
-from django_pgbroker.operations.queries.overview import liveness_of
 from django_pgbroker.registry import registry
+from django_pgbroker.store.live_workers import list_live_workers
 
 #: The maximum number of schedules that are listed for each problem.
 _MAX_NAMED = 100
@@ -110,16 +110,16 @@ def _queue_of(job: Mapping[str, Any], tenant: str) -> str | None:
 
 
 def _read_workers(database: str, wanted: Iterable[str]) -> list[_LiveWorker]:
-    """Return the queues of each live worker, and the ``wanted`` job types that it handles."""
+    """Return the queues of each live worker, and the ``wanted`` job types that it handles.
+
+    These jobs aren't due yet, so a restart is no problem.
+    """
     names = dict(JobType.objects.using(database).filter(name__in=list(wanted)).values_list("pk", "name"))
-    running = Worker.objects.using(database).running().annotate(read_at=Clock())
     return [
         _LiveWorker(
-            frozenset(each.queues) - frozenset(each.paused_queues),
-            frozenset(names[type_id] for type_id in each.job_type_ids if type_id in names),
+            each.open_queues | each.restarting_queues, frozenset(names[type_id] for type_id in each.job_type_ids)
         )
-        for each in running
-        if liveness_of(each, each.read_at) is not WorkerStatus.LOST
+        for each in list_live_workers(open_caller_gateway(database), names)
     ]
 
 

@@ -17,7 +17,10 @@ from django_pgbroker.operations.queries.problems import (
     list_new_dead_letters,
     list_unserved_queues,
 )
+from django_pgbroker.operations.stalls.descriptions import describe_stall
+from django_pgbroker.operations.stalls.detection import list_stalls
 from django_pgbroker.store.doctor import MAX_SESSIONS, find_held_dependents, find_quarantined_jobs, find_sequence_waits
+from django_pgbroker.store.live_workers import list_live_workers
 from django_pgbroker.store.problems import find_interrupted_jobs
 
 #: The maximum number of jobs to count.
@@ -26,9 +29,17 @@ _MAX_JOBS = 10_000
 #: The maximum number of errors that a finding lists.
 _MAX_LISTED = 100
 
+_ON_PURPOSE = "Their workers are draining or have paused them, as `manage.py pgbroker_workers list` shows. "
+
 #: The dashboard's problems that another check reports.
 _CHECKED_ELSEWHERE = frozenset(
-    {ProblemKind.NO_WORKER, ProblemKind.UNKNOWN_TYPE, ProblemKind.QUARANTINED_TYPE, ProblemKind.LATE_SCHEDULE}
+    {
+        ProblemKind.NO_WORKER,
+        ProblemKind.UNKNOWN_TYPE,
+        ProblemKind.STALLED_JOBS,
+        ProblemKind.QUARANTINED_TYPE,
+        ProblemKind.LATE_SCHEDULE,
+    }
 )
 
 
@@ -134,13 +145,26 @@ def check_unserved_queues(context: CheckContext) -> Finding:
     figures = {"queues": [asdict(each) for each in queues]}
     if not queues:
         return Finding(Level.OK, "No due jobs are in a queue without a worker.", figures=figures)
+    held = {name for worker in list_live_workers(context.gateway) for name in worker.held_queues}
+    is_on_purpose = all(each.name in held for each in queues)
     return Finding(
-        Level.WARNING,
+        Level.NOTICE if is_on_purpose else Level.WARNING,
         f"{counted(len(queues), 'queue has', 'queues have')} due jobs and no worker: "
         f"{', '.join(each.name for each in queues)}.",
-        advise_worker(queues),
+        (_ON_PURPOSE if is_on_purpose else "") + advise_worker(queues),
         figures,
     )
+
+
+def check_stalled_jobs(context: CheckContext) -> Finding:
+    stalls = list_stalls(context.gateway)
+    figures = {"stalls": [each._asdict() for each in stalls[:_MAX_LISTED]]}
+    if not stalls:
+        return Finding(Level.OK, "No due jobs were found waiting for a worker that has room.", figures=figures)
+    text = describe_stall(context.gateway, stalls[0])
+    others = ", ".join(f"{each.job_type} (job {each.id})" for each in stalls[1:_MAX_LISTED])
+    summary = text.summarize() + (f" Also stalled: {others}." if others else "")
+    return Finding(Level.WARNING, summary, text.advise(context.database), figures)
 
 
 def check_problems(context: CheckContext) -> Finding:

@@ -26,12 +26,14 @@ from django_pgbroker.models import ArchivedJob, Breaker, Execution, Job, JobStep
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.jobs import PREFETCHED, PREFETCHED_HELP
 from django_pgbroker.models.managers import with_titles
+from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.failures.retry_preview import RetryPreview, preview_retries
 from django_pgbroker.operations.limits.overview import LimitWait, read_limit_waits
 from django_pgbroker.operations.queries.job_logs import read_latest_stack
-from django_pgbroker.operations.queries.wait_causes import WaitCause, find_wait_causes
+from django_pgbroker.operations.queries.wait_causes import LiveJob, WaitCause, find_wait_causes
 from django_pgbroker.operations.workflows.dependency_graph import JobDependencies, read_dependencies
 from django_pgbroker.runtime.encryption import redact_arguments
+from django_pgbroker.store.live_workers import list_live_workers
 
 #: The maximum number of executions and steps that are read with one job.
 SHOWN_ROWS = 50
@@ -182,7 +184,14 @@ def _read_wait_causes(detail: JobDetail, database: str) -> tuple[WaitCause, ...]
         WaitCause.LIMIT: any(each.is_full for each in detail.limit_waits),
     }
     known = [cause for cause, applies in found.items() if applies]
-    return tuple(find_wait_causes(job, getattr(detail.payload_row, "version", None), known, database))
+    facts = LiveJob(
+        job.state, job.queue.name, job.job_type.name, job.job_type_id, getattr(detail.payload_row, "version", None),
+        job.attempt, job.suspicion, job.available_at, job.lease_expires_at, job.read_at, job.expires_at,
+        job.parked_reason, job.queue.is_paused,
+    )  # fmt: skip
+    is_running = detail.state is JobState.RUNNING
+    workers = [] if is_running else list_live_workers(open_caller_gateway(database), [job.job_type_id])
+    return tuple(find_wait_causes(facts, known, workers))
 
 
 def find_payload(job: Any) -> Any:

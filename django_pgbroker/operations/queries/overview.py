@@ -9,7 +9,7 @@ from django.db.models import F, Q
 
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.validation import write_fingerprint
-from django_pgbroker.domain.worker_status import WorkerStatus, decide_worker_status
+from django_pgbroker.domain.worker_status import WorkerStatus, decide_worker_status, list_open_queues
 from django_pgbroker.models import Breaker, ErrorGroup, JobType, Queue, Worker
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.databases import open_caller_gateway
@@ -82,6 +82,10 @@ class WorkerOverview:
     ordered_concurrency: int | None
     paused_queues: tuple[str, ...]
 
+    @property
+    def open_queues(self) -> frozenset[str]:
+        return list_open_queues(self.presence, self.queues, self.paused_queues)
+
 
 @dataclass(frozen=True, slots=True)
 class Overview:
@@ -96,8 +100,8 @@ class Overview:
 
 
 def served_queue_names(workers: Iterable[WorkerOverview]) -> set[str]:
-    """Return the queues that have a live worker."""
-    return {name for worker in workers if worker.presence is not WorkerStatus.LOST for name in worker.queues}
+    """Return the queues that a worker takes jobs from."""
+    return {name for worker in workers for name in worker.open_queues}
 
 
 def unserved_queue_names(queues: Iterable[QueueOverview], workers: Iterable[WorkerOverview]) -> frozenset[str]:

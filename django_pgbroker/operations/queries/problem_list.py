@@ -21,6 +21,7 @@ from django_pgbroker.models import Breaker, DeadLetter, ErrorGroup, Job, JobType
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.index_scan import has_id
 from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.queries.activity import ERROR_BUDGET, Latency, read_latencies
 from django_pgbroker.operations.queries.job_list import MAX_OVERDUE, list_overdue_ids
 from django_pgbroker.operations.queries.open_errors import OpenError, list_open_errors
@@ -33,6 +34,8 @@ from django_pgbroker.operations.queries.queue_status import (
     with_status,
 )
 from django_pgbroker.operations.schedules.overview import status_condition
+from django_pgbroker.operations.stalls.descriptions import describe_stall
+from django_pgbroker.operations.stalls.detection import list_stalls
 from django_pgbroker.tenancy import is_limited
 
 #: The maximum number of problems of one kind. One more entry leads to the rest.
@@ -51,6 +54,7 @@ class ProblemKind(StrEnum):
 
     NO_WORKER = "no_worker"
     UNKNOWN_TYPE = "unknown_type"
+    STALLED_JOBS = "stalled_jobs"
     OVERDUE_JOBS = "overdue_jobs"
     PAUSED_QUEUE = "paused_queue"
     SLOW_QUEUE = "slow_queue"
@@ -108,6 +112,7 @@ def list_problems(
     for model, command, finder in (
         (Queue, "pgbroker_queues list", _queues_without_worker(queues)),
         (JobType, "pgbroker_types list", _unknown_types(rows(Job), scanned)),
+        (Job, "pgbroker_doctor", _stalled_jobs(rows(Job), queues)),
         (Job, "pgbroker_jobs list", _overdue_jobs(rows(Job))),
         (Queue, "pgbroker_queues list", _paused_queues(queues)),
         (Queue, "pgbroker_queues list", _slow_queues(queues, latencies)),
@@ -152,6 +157,19 @@ def _unknown_types(jobs: QuerySet[Any, Any], scanned: int) -> Iterator[Problem]:
             [_("its jobs are waiting, but no running worker accepts them")],
             f"pgbroker_jobs list --type {shlex.quote(each.name)}",
         )
+
+
+def _stalled_jobs(jobs: QuerySet[Any, Any], queues: Sequence[QueueStatus]) -> Iterator[Problem]:
+    if jobs.query.is_empty() or is_limited():  # A stall counts the jobs of all tenants.
+        return
+    if not any(each.workers and each.has_jobs for each in queues):
+        return
+    gateway = open_caller_gateway(jobs.db)
+    for each in list_stalls(gateway)[: SHOWN + 1]:
+        if jobs.filter(pk=each.id).exists():
+            text = describe_stall(gateway, each)
+            subject, details = Link(text.subject, Job, each.id), [" ".join(text.facts)]
+            yield Problem(ProblemKind.STALLED_JOBS, _("Stalled"), "failed", subject, details, text.command)
 
 
 def _overdue_jobs(jobs: QuerySet[Any, Any]) -> Iterator[Problem]:

@@ -9,7 +9,6 @@ from typing import Any, NamedTuple
 from django.db.models import Exists, OuterRef, QuerySet
 
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.worker_status import WorkerStatus
 from django_pgbroker.models import Breaker, Job
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.jobs import PREFETCHED
@@ -80,13 +79,7 @@ def read_queue_statuses(queues: Sequence[Any], workers: Sequence[WorkerOverview]
     if len(stored) < len(queues):
         bound = 1_001 if len(queues) <= 20 else 101
         samples = _read_samples(measure_queues(open_caller_gateway(queues[0]._state.db), bound), bound) | samples
-    served = Counter(
-        name
-        for worker in workers
-        if worker.presence is WorkerStatus.ALIVE
-        for name in worker.queues
-        if name not in worker.paused_queues
-    )
+    served = Counter(name for worker in workers for name in worker.open_queues)
     claimed: Counter[tuple[int, bool]] = Counter()
     if 0 < sum(depths[JobState.RUNNING].jobs for depths, _ in samples.values()) < _MAX_CLAIMED:
         jobs = Job.objects.using(queues[0]._state.db).filter(state=JobState.RUNNING).annotate(is_prefetched=PREFETCHED)

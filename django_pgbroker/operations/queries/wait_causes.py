@@ -1,15 +1,14 @@
 """Find out why a live job is not running."""
 
 from collections.abc import Iterator, Sequence
+from datetime import datetime
 from enum import StrEnum, auto
-from typing import Any
+from typing import NamedTuple
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.executor_kinds import ExecutorKind, choose_executor
 from django_pgbroker.domain.states import JobState, ParkedReason
-from django_pgbroker.domain.worker_status import WorkerStatus
-from django_pgbroker.models import Worker
-from django_pgbroker.operations.queries.overview import WORKER_LIMIT, liveness_of
+from django_pgbroker.domain.worker_status import LiveWorker, WorkerStatus
 from django_pgbroker.registry import registry
 
 
@@ -48,56 +47,73 @@ _BY_PARKED_REASON = {
 }
 
 
-def find_wait_causes(job: Any, version: int | None, known: Sequence[WaitCause], database: str) -> list[WaitCause]:
+class LiveJob(NamedTuple):
+    """The facts about a job that explain its wait. ``version`` is that of its payload."""
+
+    state: int
+    queue: str
+    job_type: str
+    job_type_id: int
+    version: int | None
+    attempt: int
+    suspicion: int
+    available_at: datetime
+    lease_expires_at: datetime | None
+    read_at: datetime
+    expires_at: datetime | None = None
+    parked_reason: ParkedReason | None = None
+    is_queue_paused: bool = False
+
+
+def find_wait_causes(job: LiveJob, known: Sequence[WaitCause], live: Sequence[LiveWorker]) -> list[WaitCause]:
     """Return everything that keeps a live job from running, starting with what needs an operator.
 
     Args:
-        version: The version of the job's payload.
         known: The causes that the caller has found in the job's history, limits and circuit breakers.
     """
     if job.state == JobState.RUNNING:
-        return [WaitCause.LEASE_EXPIRED] if job.lease_expires_at < job.read_at else []
+        return [WaitCause.LEASE_EXPIRED] if job.lease_expires_at and job.lease_expires_at < job.read_at else []
     if job.expires_at is not None and job.expires_at <= job.read_at:
         return [WaitCause.EXPIRED]
-    rows = Worker.objects.using(database).running().order_by("-pk")[:WORKER_LIMIT]
-    workers = [each for each in rows if liveness_of(each, job.read_at) is WorkerStatus.ALIVE]
-    serving = [each for each in workers if job.queue.name in each.queues]
-    able = [each for each in serving if job.job_type_id in each.job_type_ids]
-    claiming = [each for each in able if job.queue.name not in each.paused_queues]
-    causes = [WaitCause.QUEUE_PAUSED] if job.queue.is_paused else []
+    workers = [each for each in live if each.status is WorkerStatus.ALIVE]
+    serving = [each for each in workers if job.queue in each.open_queues | each.paused_queues]
+    claiming = [each for each in serving if each.can_take(job.queue, job.job_type_id)]
+    causes = [WaitCause.QUEUE_PAUSED] if job.is_queue_paused else []
     if not serving:
         causes.append(WaitCause.NO_WORKER)
     if workers and not any(job.job_type_id in each.job_type_ids for each in workers):
         causes.append(WaitCause.UNKNOWN_TYPE)
     elif serving and not claiming:
-        causes.append(WaitCause.WORKERS_PAUSED if able else WaitCause.TYPE_NOT_SERVED)
+        is_paused = any(each.has_paused(job.queue, job.job_type_id) for each in serving)
+        causes.append(WaitCause.WORKERS_PAUSED if is_paused else WaitCause.TYPE_NOT_SERVED)
     # Workers don't record their payload versions, so this process's code stands in for theirs.
-    if (job_type := registry.find(job.job_type.name)) and (version or 1) > job_type.version:
+    if (job_type := registry.find(job.job_type)) and (job.version or 1) > job_type.version:
         causes.append(WaitCause.NEWER_VERSION)
     causes += [*known, *_find_own_causes(job, is_explained=bool(known))]
     return list(dict.fromkeys(causes)) or [_explain_due_job(job, claiming)]
 
 
-def _find_own_causes(job: Any, *, is_explained: bool) -> Iterator[WaitCause]:
+def _find_own_causes(job: LiveJob, *, is_explained: bool) -> Iterator[WaitCause]:
     if job.state == JobState.BLOCKED:
         yield WaitCause.DEPENDENCIES
-    if cause := _BY_PARKED_REASON.get(job.parked_reason):
+    if job.parked_reason and (cause := _BY_PARKED_REASON.get(job.parked_reason)):
         yield cause
     if job.available_at > job.read_at and not is_explained:
         yield WaitCause.RETRY_DELAY if job.attempt else WaitCause.NOT_DUE
 
 
-def _explain_due_job(job: Any, workers: Sequence[Worker]) -> WaitCause:
+def _explain_due_job(job: LiveJob, workers: Sequence[LiveWorker]) -> WaitCause:
     if job.suspicion:
         return WaitCause.SUSPECT
-    executor = _find_executor(job)
-    if all(each.running_count >= each.concurrency or executor in (each.full_executors or ()) for each in workers):
+    executor = find_executor(job.job_type, job.queue)
+    if all(each.is_busy(executor) for each in workers):
         return WaitCause.WORKERS_BUSY
     return WaitCause.RETRY_SHARE if job.state == JobState.SCHEDULED and job.attempt else WaitCause.ITS_TURN
 
 
-def _find_executor(job: Any) -> ExecutorKind | None:
-    if (job_type := registry.find(job.job_type.name)) is None:
+def find_executor(job_type_name: str, queue_name: str) -> ExecutorKind | None:
+    """Return ``None`` if this process doesn't know the job type."""
+    if (job_type := registry.find(job_type_name)) is None:
         return None
-    queue = (get_settings().queues or {}).get(job.queue.name)
+    queue = (get_settings().queues or {}).get(queue_name)
     return choose_executor(job_type.executor, queue.executor if queue else None, is_async=job_type.is_async)

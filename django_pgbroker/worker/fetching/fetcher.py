@@ -14,7 +14,7 @@ from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.worker.claims import InFlightJobs, release_waiting
 from django_pgbroker.worker.cycle import PollResult
-from django_pgbroker.worker.fetching.poller import Poll, QueuePoller
+from django_pgbroker.worker.fetching.poller import Batch, Poll, QueuePoller
 from django_pgbroker.worker.pools.base import Pool, Pools
 from django_pgbroker.worker.session import Session
 
@@ -48,6 +48,9 @@ _MIN_SECONDS = 0.00001
 
 #: A backlog that has not moved for this long is released, in time for another worker to start it within a second.
 _STALL_SECONDS = 0.8
+
+#: A pool that has finished no job for this long isn't working through a backlog of short jobs.
+_SATURATED_SECONDS = 5.0
 
 
 class Fetcher:
@@ -212,6 +215,14 @@ class PoolFeeder:
         self.fetcher = fetcher
         #: When a handler last finished, or the backlog was last empty.
         self._moved_at = time.monotonic()
+        self._finished_at = -math.inf
+
+    @property
+    def is_full(self) -> bool:
+        """Whether another job would have to wait. With short jobs, the slots are often empty during a poll cycle."""
+        is_working = time.monotonic() - self._finished_at < _SATURATED_SECONDS
+        has_backlog = any(each.last_batch is Batch.FULL and not each.is_empty for each in self.fetcher.open_pollers)
+        return (is_working and has_backlog) or len(self.pool.running_ids()) >= self.pool.capacity
 
     def give(self, claims: Sequence[ClaimedJob]) -> None:
         """Hand jobs to the pool. The time that their poll took does not count towards a stall."""
@@ -233,6 +244,7 @@ class PoolFeeder:
         now = time.monotonic()
         self.fetcher.resize(self.pool.capacity)  # Celery's worker resizes itself.
         if calls:
+            self._finished_at = now
             self.fetcher.measure(calls, run_microseconds / 1_000_000)
         waiting = self.pool.backlog_size
         if calls or not waiting:
@@ -307,6 +319,10 @@ class Dispatcher:
 
     def seconds_to_stall(self, now: float) -> float:
         return max(0.0, min(feeder.seconds_to_stall(now) for feeder in self._feeders.values()))
+
+    def full_pools(self) -> list[ExecutorKind]:
+        """Any thread can call this."""
+        return [kind for kind, feeder in self._feeders.items() if feeder.is_full]
 
     def free_pools(self, found: Sequence[PollResult]) -> set[ExecutorKind]:
         return {feeder.pool.kind for feeder, held in self._count_held(found) if held < feeder.pool.capacity}

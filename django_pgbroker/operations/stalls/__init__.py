@@ -1,0 +1,1 @@
+"""Find and describe due jobs that no worker starts, whatever the cause."""

@@ -1,0 +1,1 @@
+"""Due work makes progress, is held on purpose, or is reported."""

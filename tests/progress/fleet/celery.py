@@ -1,0 +1,5 @@
+"""The module for ``celery -A``."""
+
+from fleet.jobs import app
+
+__all__ = ["app"]
