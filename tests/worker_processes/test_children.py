@@ -25,6 +25,8 @@ from django_pgbroker import job
 HERE = pathlib.Path(os.environ["PYTHONPATH"].split(os.pathsep)[0])
 IS_CHILD = sys.argv[0].endswith("child.py")
 urlpatterns = []
+def say(*words):  # A child's output is unbuffered, so another process can write between the parts of a print().
+    sys.stdout.write(" ".join(map(str, words)) + os.linesep)
 def wait_for(name):
     while not (HERE / name).exists():
         time.sleep(0.01)
@@ -124,12 +126,12 @@ def test_children_load_what_the_urlconf_and_the_checks_import(site):
             from django.core import checks
             checks.register(lambda **_: __import__("from_check") and [])
         """,
-        library="def work(): print('ran in', 'child' if IS_CHILD else 'worker')",
+        library="def work(): say('ran in', 'child' if IS_CHILD else 'worker')",
         site_urls="""
             import library
             from django_pgbroker.signals import job_started
             job("from_urls", executor="process")(library.work)
-            job_started.connect(lambda job_type, **_: print("received", job_type), weak=False)
+            job_started.connect(lambda job_type, **_: say("received", job_type), weak=False)
         """,
         from_check="import library; job('from_check', executor='process')(library.work)",
     )
@@ -188,7 +190,7 @@ def test_children_know_a_django_task_that_only_the_urlconf_imports(site):
         site_urls="""
             from django.tasks import task
             @task
-            def work(): print("ran", IS_CHILD)
+            def work(): say("ran", IS_CHILD)
             if not IS_CHILD: work.enqueue()
         """
     )
@@ -221,7 +223,7 @@ def test_a_worker_takes_no_process_jobs_if_children_cannot_load_the_settings(sit
 
 @pytest.mark.expects_errors("child.failed_to_start", "worker.job_types_skipped", "ModuleNotFoundError")
 def test_celery_tasks_wait_for_a_worker_whose_children_can_load_them(site):
-    task = "@app.task(name='work')\ndef work(): print('ran')\nif 'made_up' in sys.modules: "
+    task = "@app.task(name='work')\ndef work(): say('ran')\nif 'made_up' in sys.modules: "
     site.write(jobs=CELERY, site_urls=f"from site_setup.jobs import app\n{task}app.send_task('work')")
 
     assert site.start("--until-empty", launcher=LAUNCHERS["in memory"]).wait() == 0
@@ -340,10 +342,10 @@ HOOKS = (
     CELERY
     + """
 def hook(name):
-    print("began", name)
+    say("began", name)
     wait_for("gate")
     time.sleep(0.7)
-    print("finished", name)
+    say("finished", name)
 @job("work", executor="process")
 def work(ctx):
     atexit.register(hook, "atexit")
@@ -372,7 +374,13 @@ def test_exit_hooks_finish_before_the_worker_exits(site, max_jobs):
 
 
 def test_the_replacement_does_not_wait_for_exit_hooks(site):
-    site.write(jobs=HOOKS)
+    site.write(
+        jobs="""
+            @job("work", executor="process")
+            def work():
+                atexit.register(lambda: wait_for("gate") or say("finished atexit"))
+        """
+    )
     job_ids = site.enqueue("work"), site.enqueue("work")
     worker = site.start(CHILD_MAX_JOBS=1)
     site.wait_until_completed(*job_ids)
@@ -387,7 +395,7 @@ def test_an_exit_hook_that_hangs_in_c_is_ended(site, ending):
         jobs="""
             import ctypes
             def hang():
-                print("hanging")
+                say("hanging")
                 ctypes.PyDLL(None).sleep(100)
             job("work", executor="process")(lambda: atexit.register(hang) and None)
         """
