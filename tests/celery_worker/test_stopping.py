@@ -63,6 +63,26 @@ def test_only_a_task_with_acks_late_runs_again(site, victim):
     assert (final_state(early), site.records.count("early"), site.records.count("late")) == (JobState.DEAD, 1, 2)
 
 
+def test_a_cold_shutdown_during_a_control_command_logs_no_error(site):
+    worker = site.start()
+    site.app.control.broadcast("quit_now")
+    worker.wait()
+    assert not worker.has_logged("AttributeError")
+    assert not Worker.objects.running().exists()
+
+
+def test_a_task_that_arrives_during_a_cold_shutdown_returns_to_its_queue(site):
+    worker = site.start()
+    assert final_state(site.send("add", 1, 1)) is JobState.COMPLETED
+    worker.send(signal.SIGSTOP)
+    result = site.send("add", 1, 1)
+    wait_until(lambda: job_of(result).status() is JobState.RUNNING, "the sidecar claims it")
+    worker.send(signal.SIGQUIT)
+    worker.send(signal.SIGCONT)
+    worker.wait()
+    assert job_of(result).status() is JobState.PENDING
+
+
 def test_a_task_that_starts_during_a_cold_shutdown_keeps_its_lease_and_its_outcome(site):
     worker = site.start("-c 1", **SHORT_LEASE)
     [child] = processes_of(worker) - {worker.pid, sidecar_of(worker)}

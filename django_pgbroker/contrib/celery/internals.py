@@ -43,4 +43,9 @@ def inner_pool(pool: Any) -> Any:
 
 def count_slots(pool: Any) -> int:
     """In Celery 5.4 and 5.5, ``num_processes`` only counts the running greenlets."""
-    return int(inner_pool(pool).size if pool.is_green else pool.num_processes)
+    try:
+        return int(inner_pool(pool).size if pool.is_green else pool.num_processes)
+    except AttributeError:
+        if pool.active:
+            raise
+        return 0  # A cold shutdown stops the pool in a signal handler, so a check beforehand could be too early.

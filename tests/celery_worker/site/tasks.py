@@ -231,6 +231,11 @@ def repeat(state, text, times):
 
 
 @control_command()
+def quit_now(state):
+    signal.raise_signal(signal.SIGQUIT)
+
+
+@control_command()
 def define_task(state):
     app.task(name="late_task")(add.run)
     state.consumer.update_strategies()

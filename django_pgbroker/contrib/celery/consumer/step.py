@@ -298,7 +298,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
     def _deliver(self, link: Link, task: messages.Deliver) -> None:
         delivery = Delivery(link, task, self._finish)
         self._deliveries[delivery.tag] = delivery
-        if self._is_closing or not self._queues:
+        if self._is_closing or worker_state.should_terminate or not self._queues:
             delivery.finish(messages.Finished.of(Outcome.RELEASED, JobState.PENDING))
             return
         if task.is_revoked:
