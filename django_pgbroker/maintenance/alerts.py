@@ -64,7 +64,7 @@ class Alerter(MaintenanceTask):
             return TickResult(0)
         with gateway.transaction():
             if not try_task_lock(gateway, self.name):
-                return TickResult(0, is_locked_out=True)
+                return TickResult(0, may_be_locked_out=True)
             raised = raise_alerts(gateway, self._take_due_kinds(), [channel.name for channel in channels], batch)
             if raised.has_more:
                 return TickResult(raised.alerts, has_more=True)

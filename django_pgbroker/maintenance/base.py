@@ -63,7 +63,7 @@ class TickResult:
         breakers_changed: Whether a circuit breaker or a quarantine changed.
         reports: Callbacks to run in order after the commit, so that rolled-back work is never logged.
         waits_for_grace: Whether work was postponed until the end of the grace period.
-        is_locked_out: Whether another process holds the lock of a task that takes it itself.
+        may_be_locked_out: Whether another process's lock, on the task or on a row, may have left work undone.
     """
 
     moved: int
@@ -72,7 +72,7 @@ class TickResult:
     breakers_changed: bool = False
     reports: tuple[Callable[[], None], ...] = ()
     waits_for_grace: bool = False
-    is_locked_out: bool = False
+    may_be_locked_out: bool = False
 
 
 class MaintenanceTask(ABC):

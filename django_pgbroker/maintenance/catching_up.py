@@ -1,15 +1,17 @@
 """Run maintenance for a worker that exits by itself, and so can't wait for each task's interval or for a lease."""
 
 from collections.abc import Collection, Sequence
+from datetime import datetime
 
 from django_pgbroker.domain.alerts.rules import AlertKind
 from django_pgbroker.maintenance.alerts import Alerter
-from django_pgbroker.maintenance.base import MaintenanceTask, TickResult
+from django_pgbroker.maintenance.base import MaintenanceTask
 from django_pgbroker.maintenance.registry import FOLLOW_UP_TASKS, SCHEDULER_TASKS
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.scheduler import Scheduler
 from django_pgbroker.operations.alerts.channels import get_alert_settings
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.schedules.occurrences import has_overdue_schedules
 from django_pgbroker.worker.options import BURST_INTERVAL_SECONDS
 from django_pgbroker.worker.worker import Worker
 
@@ -20,23 +22,23 @@ _MAX_ROUNDS = 5
 class _BurstScheduler(Scheduler):
     """Enqueues once a minute, like the runs from cron that this one keeps from starting.
 
-    Otherwise a job that outlasts its schedule's short interval would keep the worker running forever.
+    Otherwise a job that outlasts its schedule's short interval would keep the worker running forever. It keeps trying
+    until everything that was due at that time is enqueued, because the next minute is too late for the default grace.
     """
 
-    _enqueued_in: float | None = None
-
-    def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        result = super().tick(gateway, batch)
-        if result.moved and not result.has_more:
-            self._enqueued_in = self._minute
-        return result
+    _cutoff: datetime | None = None
 
     def _is_due(self, gateway: Gateway) -> bool:
-        return super()._is_due(gateway) and self._minute != self._enqueued_in
+        if not super()._is_due(gateway):
+            return False
+        if self._cutoff and _minute_of(self._cutoff) == _minute_of(self._last_database_time):
+            return has_overdue_schedules(gateway, self._cutoff)
+        self._cutoff = self._last_database_time
+        return True
 
-    @property
-    def _minute(self) -> float | None:
-        return self._last_database_time.timestamp() // BURST_INTERVAL_SECONDS if self._last_database_time else None
+
+def _minute_of(moment: datetime | None) -> float | None:
+    return moment.timestamp() // BURST_INTERVAL_SECONDS if moment else None
 
 
 class _BurstAlerter(Alerter):

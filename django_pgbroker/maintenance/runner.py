@@ -342,7 +342,7 @@ class MaintenanceRunner:
         for _ in range(_MAX_CONSECUTIVE_TICKS):
             result = self._run_tick(self._connect(), timer)
             self._mark_connected()
-            if result is None or result.is_locked_out:
+            if result is None or result.may_be_locked_out:
                 return timer.is_requested and time.monotonic() - timer.requested_at < _REQUEST_LOCK_SECONDS
             if not result.has_more:
                 return timer.is_requested and result.waits_for_grace

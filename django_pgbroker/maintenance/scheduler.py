@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
 
@@ -100,7 +101,8 @@ class Scheduler(OnDemandTask):
             return self._replan_page(gateway, batch)
         if self._is_due(gateway):
             self.make_room()
-            return _run_tick(gateway.alias, partial(create_due_occurrences, gateway.alias, batch))
+            result = _run_tick(gateway.alias, partial(create_due_occurrences, gateway.alias, batch))
+            return replace(result, may_be_locked_out=not result.has_more)  # A tick skips locked schedules.
         return TickResult(0)
 
     def can_skip(self, work: Work) -> bool:
@@ -192,7 +194,7 @@ def _run_tick(alias: str, run: Callable[[], ScheduleTick | None]) -> TickResult:
             connection.close()
             connection.queries_log.clear()
     if tick is None:
-        return TickResult(0, is_locked_out=True)
+        return TickResult(0)
     reports = [partial(_log_failure, each) for each in tick.failed]
     reports += [partial(_log_missed, each) for each in tick.missed]
     return TickResult(tick.made, tick.has_more, frozenset(tick.woken_queues), reports=tuple(reports))

@@ -1,6 +1,8 @@
 """Workers that cron starts run what is due."""
 
+import itertools
 import time
+from contextlib import contextmanager, nullcontext
 from datetime import timedelta
 from types import SimpleNamespace
 
@@ -8,10 +10,12 @@ import pytest
 from django.core.management import CommandError
 
 from django_pgbroker import Constant, JobState, RateLimit
-from django_pgbroker.maintenance import catching_up
+from django_pgbroker.maintenance import catching_up, scheduler
 from django_pgbroker.models import ArchivedJob, Job, Schedule
+from django_pgbroker.registry import registry
+from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.worker import leftovers, supervisor
-from tests.fixtures.schedules import Schedules
+from tests.fixtures.schedules import NOON, Schedules
 from tests.maintenance.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -23,7 +27,7 @@ def burst(site, flag="--burst"):
 
 def add_due_schedule(rows, job, every=3600):
     due_at = Schedules(rows).now.replace(microsecond=0) - timedelta(seconds=5)
-    Schedules(rows).add(since=due_at, job=job, every=every, anchor=due_at)
+    return Schedules(rows).add(since=due_at, job=job, every=every, anchor=due_at)
 
 
 @pytest.fixture
@@ -84,9 +88,77 @@ def test_the_job_of_a_run_that_was_killed_runs_again(site, declare, rows):
     assert rows.state_of(job_id) is JobState.COMPLETED
 
 
-def test_both_flags_together_are_refused(site):
-    with pytest.raises(CommandError, match="--burst"):
-        site.command("pgbroker_worker", "--burst", "--until-empty")
+@pytest.mark.parametrize("flag", ["--until-empty", "--reload"])
+def test_a_flag_that_keeps_it_running_is_refused(site, flag):
+    with pytest.raises(CommandError, match=f"{flag}.*--burst"):
+        site.command("pgbroker_worker", "--burst", flag)
+
+
+@contextmanager
+def locked(schedule_id):
+    with open_gateway("default", "test lock").connection as connection, connection.transaction():
+        connection.execute("select from pgbroker.schedule where id = %s for update", [schedule_id])
+        yield
+
+
+@pytest.mark.parametrize("flag", ["--burst", "--until-empty"])
+def test_it_waits_for_a_schedule_that_is_briefly_locked(site, ping, monkeypatch, flag):
+    create, ticks = scheduler.create_due_occurrences, itertools.count()
+    schedule_id = add_due_schedule(site.rows, ping.name)
+
+    def create_while_locked(*arguments):
+        with locked(schedule_id) if next(ticks) < 3 else nullcontext():
+            return create(*arguments)
+
+    monkeypatch.setattr(scheduler, "create_due_occurrences", create_while_locked)
+    monkeypatch.setattr("django_pgbroker.maintenance.runner._REQUEST_LOCK_SECONDS", 60)
+    monkeypatch.setattr("django_pgbroker.maintenance.election.MAINTENANCE_PROCESSES", 0)
+    burst(site, flag)
+    assert ArchivedJob.objects.get().state == JobState.COMPLETED
+
+
+def test_a_schedule_that_stays_locked_is_left_for_the_next_run(site, ping):
+    with locked(add_due_schedule(site.rows, ping.name)):
+        burst(site)
+    assert not ArchivedJob.objects.exists()
+    burst(site)
+    assert ArchivedJob.objects.get().state == JobState.COMPLETED
+
+
+@pytest.fixture
+def tick_at(site, schedules):
+    """Run the scheduler of a long run, this many seconds after noon."""
+    schedules.set_clock(NOON)
+    task = catching_up.adapt_to_burst([scheduler.Scheduler])[0]()
+    task.tick(site.gateway, 100)
+
+    def tick_at(seconds, batch=100):
+        schedules.set_clock(NOON + timedelta(seconds=seconds))
+        task.tick(site.gateway, batch)
+
+    return tick_at
+
+
+@pytest.mark.parametrize("obstacle", ["lock", "error", "full batch"])
+def test_a_schedule_that_a_tick_left_out_does_not_wait_for_the_next_minute(schedules, tick_at, declare, obstacle):
+    schedules.add("first", every=60, anchor=NOON)
+    late = schedules.add("late", every=60, anchor=NOON, misfire="skip", job="tests.late")
+    declare("tests.late")((lambda required: None) if obstacle == "error" else (lambda: None))
+    with locked(late) if obstacle == "lock" else nullcontext():
+        tick_at(0, batch=1 if obstacle == "full batch" else 100)
+    assert schedules.made(late) == []
+    registry.forget("tests.late")
+    declare("tests.late")(lambda: None)
+    tick_at(6)
+    assert schedules.made(late) == [NOON]
+
+
+def test_a_long_run_enqueues_once_a_minute(schedules, tick_at):
+    frequent, counts = schedules.add(every=10, anchor=NOON), []
+    for seconds in (0, 30, 60, 90):
+        tick_at(seconds)
+        counts.append(len(schedules.made(frequent)))
+    assert counts == [1, 1, 7, 7]
 
 
 @pytest.mark.parametrize("scheduled", ["tests.slow", "tests.parent"])

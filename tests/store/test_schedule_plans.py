@@ -38,6 +38,7 @@ AT = each('"2026-11-30T12:00:00+00:00"')
 #: statement's header that the plan doesn't have to use.
 STATEMENTS = [
     ("has_due_schedules", {"since": None}, 1, 0, set()),
+    ("has_overdue_schedules", {"cutoff": "2000-01-01T00:00:00+00:00"}, DUE, 0, set()),
     ("find_due_schedules", {"batch": DUE}, 2 * DUE, 0, set()),
     ("lock_schedules_if_due", {"ids": IDS}, 2 * DUE, 0, set()),
     (
@@ -144,8 +145,8 @@ def test_schedule_statements_use_their_indexes_and_read_few_rows(filled, caller,
     passes = 2 * SCHEDULES if state == "drained" else 0
     faults = []
     for name, params, schedules, runs, unseen in STATEMENTS:
-        # has_due_schedules runs on an internal connection. The other statements run on Django's.
-        session = gateway if name == "has_due_schedules" else caller
+        # The two checks run on an internal connection. The other statements run on Django's.
+        session = gateway if name in {"has_due_schedules", "has_overdue_schedules"} else caller
         session.connection.execute(f"set plan_cache_mode = {mode}")
         plan = explain(session, name, params)
         wanted = {index.strip() for index in statement(name).header["index"].split(",")} - unseen

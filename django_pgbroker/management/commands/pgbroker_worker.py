@@ -369,6 +369,8 @@ def _read_options(
     """Return the options for each database to serve."""
     if burst and until_empty:
         raise CommandError("--until-empty waits for future jobs, and --burst doesn't. Remove one of them.")
+    if burst and reload:
+        raise CommandError("--reload waits for changes to the code, and --burst doesn't. Remove one of them.")
     settings = get_settings()
     if reload:
         settings = replace(settings, drain_seconds=min(settings.drain_seconds, DRAIN_SECONDS))

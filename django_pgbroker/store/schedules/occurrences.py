@@ -59,6 +59,11 @@ def has_due_schedules(gateway: Gateway, since: datetime | None) -> tuple[bool, d
     return bool(is_due), now
 
 
+def has_overdue_schedules(gateway: Gateway, cutoff: datetime) -> bool:
+    """Return whether a due schedule still has a run from ``cutoff`` or earlier to create."""
+    return bool(gateway.fetch_one("has_overdue_schedules", {"cutoff": cutoff})[0])
+
+
 def find_due_schedules(gateway: CallerGateway, batch: int) -> DueSchedules:
     """Lock up to ``batch`` due schedules of each kind, skipping locked rows."""
     rows = gateway.fetch("find_due_schedules", {"batch": batch})

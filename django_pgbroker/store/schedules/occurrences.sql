@@ -18,6 +18,21 @@ select
     pgbroker.clock() as now;
 
 
+-- name: has_overdue_schedules
+-- purpose: check whether a due schedule was already due at an earlier time, including one that has failed since
+-- params:  cutoff timestamptz
+-- returns: is_overdue
+-- moves:
+-- locks:   none
+-- index:   schedule_due
+select exists (
+    select
+    from pgbroker.schedule
+    where is_enabled and removed_at is null and wake_at <= pgbroker.clock()
+        and least(wake_at, next_run_at) <= %(cutoff)s::timestamptz
+) as is_overdue;
+
+
 -- name: find_due_schedules
 -- purpose: lock and read the due schedules of two kinds, longest overdue first: those that enqueue a plain job, and
 --          those that create a run group or depend on their previous occurrence (is_tied)
