@@ -71,6 +71,8 @@ def test_a_cold_shutdown_during_a_control_command_logs_no_error(site):
     assert not Worker.objects.running().exists()
 
 
+@pytest.mark.oldest
+@pytest.mark.expects_errors(*(("exited with",) if celery.VERSION < (5, 5) else ()))
 def test_a_task_that_arrives_during_a_cold_shutdown_returns_to_its_queue(site):
     worker = site.start()
     assert final_state(site.send("add", 1, 1)) is JobState.COMPLETED
@@ -83,6 +85,7 @@ def test_a_task_that_arrives_during_a_cold_shutdown_returns_to_its_queue(site):
     assert job_of(result).status() is JobState.PENDING
 
 
+@pytest.mark.skipif(celery.VERSION < (5, 5), reason="Celery 5.4 kills every child process.")
 def test_a_task_that_starts_during_a_cold_shutdown_keeps_its_lease_and_its_outcome(site):
     worker = site.start("-c 1", **SHORT_LEASE)
     [child] = processes_of(worker) - {worker.pid, sidecar_of(worker)}
