@@ -63,26 +63,21 @@ def test_only_a_task_with_acks_late_runs_again(site, victim):
     assert (final_state(early), site.records.count("early"), site.records.count("late")) == (JobState.DEAD, 1, 2)
 
 
-def test_a_cold_shutdown_during_a_control_command_logs_no_error(site):
-    worker = site.start()
-    site.app.control.broadcast("quit_now")
-    worker.wait()
-    assert not worker.has_logged("AttributeError")
-    assert not Worker.objects.running().exists()
-
-
 @pytest.mark.oldest
+@pytest.mark.parametrize("message", ["task", "command"])
 @pytest.mark.expects_errors(*(("exited with",) if celery.VERSION < (5, 5) else ()))
-def test_a_task_that_arrives_during_a_cold_shutdown_returns_to_its_queue(site):
+def test_what_arrives_during_a_cold_shutdown_is_not_passed_to_the_pool(site, message):
     worker = site.start()
     assert final_state(site.send("add", 1, 1)) is JobState.COMPLETED
-    worker.send(signal.SIGSTOP)
-    result = site.send("add", 1, 1)
-    wait_until(lambda: job_of(result).status() is JobState.RUNNING, "the sidecar claims it")
-    worker.send(signal.SIGQUIT)
-    worker.send(signal.SIGCONT)
+    site.app.control.broadcast("quit_now")
+    site.wait_for("quitting")
+    if message == "task":
+        site.send("add", 1, 1)
+    else:
+        site.app.control.broadcast("stats")
     worker.wait()
-    assert job_of(result).status() is JobState.PENDING
+    assert not worker.has_logged("AttributeError")
+    assert [job.state for job in Job.objects.all()] == ([JobState.PENDING] if message == "task" else [])
 
 
 @pytest.mark.skipif(celery.VERSION < (5, 5), reason="Celery 5.4 kills every child process.")

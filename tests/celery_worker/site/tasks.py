@@ -19,6 +19,7 @@ from django.conf import settings
 from django.db import connection, transaction
 
 from django_pgbroker import current_tenant
+from django_pgbroker.contrib.celery.transport import Transport
 from tests.celery_worker.site.app import app
 
 FOLDER = Path(settings.CELERY_FOLDER)
@@ -232,7 +233,10 @@ def repeat(state, text, times):
 
 @control_command()
 def quit_now(state):
+    """Start a cold shutdown, and keep reading like an event loop that the signal has interrupted."""
     signal.raise_signal(signal.SIGQUIT)
+    record("quitting")
+    Transport.worker.poll(60)
 
 
 @control_command()

@@ -176,6 +176,11 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
 
     terminate = stop
 
+    @property
+    def _is_stopping(self) -> bool:
+        """After the signal for a cold shutdown, the event loop can read more messages before ``close()`` is called."""
+        return self._is_closing or bool(worker_state.should_terminate)
+
     def _list_started(self) -> list[Delivery]:
         return [each for each in list(self._deliveries.values()) if each.may_have_started]
 
@@ -247,9 +252,9 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
                 case messages.Command():
                     self._commands.append(message.body)
                     self._run_commands()
-                case messages.Resize() if not self._is_closing:
+                case messages.Resize() if not self._is_stopping:
                     self._resize(message.concurrency)
-                case messages.Check() if not self._is_closing:
+                case messages.Check() if not self._is_stopping:
                     self._check_deliveries()
                 case messages.Ready():
                     self._unready -= 1
@@ -272,7 +277,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
 
     def _run_commands(self) -> None:
         """Commands can arrive before Celery listens for them."""
-        while self._commands and self._command_receiver and not self._is_closing:
+        while self._commands and self._command_receiver and not self._is_stopping:
             self._worker.consumer.task_buckets.clear()  # The command rate_limit fills it, if it is for this worker.
             command = self._command_receiver(self._commands.popleft())
             # The value may be this worker's current one, and still replace that of an operator.
@@ -298,7 +303,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
     def _deliver(self, link: Link, task: messages.Deliver) -> None:
         delivery = Delivery(link, task, self._finish)
         self._deliveries[delivery.tag] = delivery
-        if self._is_closing or worker_state.should_terminate or not self._queues:
+        if self._is_stopping or not self._queues:
             delivery.finish(messages.Finished.of(Outcome.RELEASED, JobState.PENDING))
             return
         if task.is_revoked:
