@@ -1,11 +1,12 @@
 """Run maintenance for a worker that exits by itself, and so can't wait for each task's interval or for a lease."""
 
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from datetime import datetime
 
 from django_pgbroker.domain.alerts.rules import AlertKind
 from django_pgbroker.maintenance.alerts import Alerter
-from django_pgbroker.maintenance.base import MaintenanceTask
+from django_pgbroker.maintenance.base import MaintenanceTask, TickResult
 from django_pgbroker.maintenance.registry import FOLLOW_UP_TASKS, SCHEDULER_TASKS
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.scheduler import Scheduler
@@ -22,23 +23,31 @@ _MAX_ROUNDS = 5
 class _BurstScheduler(Scheduler):
     """Enqueues once a minute, like the runs from cron that this one keeps from starting.
 
-    Otherwise a job that outlasts its schedule's short interval would keep the worker running forever. It keeps trying
-    until everything that was due at that time is enqueued, because the next minute is too late for the default grace.
+    Otherwise a job that outlasts its schedule's short interval would keep the worker running forever. A schedule that
+    was locked or failed gets an extra tick, because the next minute is too late for the default grace.
     """
 
+    #: When this minute's first tick found due schedules.
     _cutoff: datetime | None = None
+    _has_overdue = False
+
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
+        self._has_overdue = False
+        result = super().tick(gateway, batch)
+        return replace(result, may_be_locked_out=not result.has_more) if self._has_overdue else result
 
     def _is_due(self, gateway: Gateway) -> bool:
         if not super()._is_due(gateway):
             return False
         if self._cutoff and _minute_of(self._cutoff) == _minute_of(self._last_database_time):
-            return has_overdue_schedules(gateway, self._cutoff)
+            self._has_overdue, has_unlocked = has_overdue_schedules(gateway, self._cutoff)
+            return has_unlocked
         self._cutoff = self._last_database_time
         return True
 
 
-def _minute_of(moment: datetime | None) -> float | None:
-    return moment.timestamp() // BURST_INTERVAL_SECONDS if moment else None
+def _minute_of(time: datetime | None) -> float | None:
+    return time.timestamp() // BURST_INTERVAL_SECONDS if time else None
 
 
 class _BurstAlerter(Alerter):

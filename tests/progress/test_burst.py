@@ -96,21 +96,22 @@ def test_a_flag_that_keeps_it_running_is_refused(site, flag):
 
 @contextmanager
 def locked(schedule_id):
-    with open_gateway("default", "test lock").connection as connection, connection.transaction():
+    gateway = open_gateway("default", "test lock", idle_in_transaction_session_timeout="0")
+    with gateway.connection as connection, connection.transaction():
         connection.execute("select from pgbroker.schedule where id = %s for update", [schedule_id])
         yield
 
 
 @pytest.mark.parametrize("flag", ["--burst", "--until-empty"])
 def test_it_waits_for_a_schedule_that_is_briefly_locked(site, ping, monkeypatch, flag):
-    create, ticks = scheduler.create_due_occurrences, itertools.count()
+    tick, ticks = scheduler.Scheduler.tick, itertools.count()
     schedule_id = add_due_schedule(site.rows, ping.name)
 
-    def create_while_locked(*arguments):
-        with locked(schedule_id) if next(ticks) < 3 else nullcontext():
-            return create(*arguments)
+    def tick_while_locked(*arguments):
+        with locked(schedule_id) if next(ticks) < 5 else nullcontext():
+            return tick(*arguments)
 
-    monkeypatch.setattr(scheduler, "create_due_occurrences", create_while_locked)
+    monkeypatch.setattr(scheduler.Scheduler, "tick", tick_while_locked)
     monkeypatch.setattr("django_pgbroker.maintenance.runner._REQUEST_LOCK_SECONDS", 60)
     monkeypatch.setattr("django_pgbroker.maintenance.election.MAINTENANCE_PROCESSES", 0)
     burst(site, flag)
@@ -139,13 +140,13 @@ def tick_at(site, schedules):
     return tick_at
 
 
-@pytest.mark.parametrize("obstacle", ["lock", "error", "full batch"])
-def test_a_schedule_that_a_tick_left_out_does_not_wait_for_the_next_minute(schedules, tick_at, declare, obstacle):
+@pytest.mark.parametrize("cause", ["lock", "error", "full batch"])
+def test_a_schedule_that_a_tick_left_out_does_not_wait_for_the_next_minute(schedules, tick_at, declare, cause):
     schedules.add("first", every=60, anchor=NOON)
     late = schedules.add("late", every=60, anchor=NOON, misfire="skip", job="tests.late")
-    declare("tests.late")((lambda required: None) if obstacle == "error" else (lambda: None))
-    with locked(late) if obstacle == "lock" else nullcontext():
-        tick_at(0, batch=1 if obstacle == "full batch" else 100)
+    declare("tests.late")((lambda required: None) if cause == "error" else (lambda: None))
+    with locked(late) if cause == "lock" else nullcontext():
+        tick_at(0, batch=1 if cause == "full batch" else 100)
     assert schedules.made(late) == []
     registry.forget("tests.late")
     declare("tests.late")(lambda: None)
@@ -153,11 +154,13 @@ def test_a_schedule_that_a_tick_left_out_does_not_wait_for_the_next_minute(sched
     assert schedules.made(late) == [NOON]
 
 
-def test_a_long_run_enqueues_once_a_minute(schedules, tick_at):
+@pytest.mark.parametrize("hold", [nullcontext, locked])
+def test_a_long_run_enqueues_once_a_minute(schedules, tick_at, hold):
     frequent, counts = schedules.add(every=10, anchor=NOON), []
-    for seconds in (0, 30, 60, 90):
-        tick_at(seconds)
-        counts.append(len(schedules.made(frequent)))
+    with hold(schedules.add("other", every=3600, anchor=NOON)):
+        for seconds in (0, 30, 60, 90):
+            tick_at(seconds)
+            counts.append(len(schedules.made(frequent)))
     assert counts == [1, 1, 7, 7]
 
 

@@ -38,7 +38,7 @@ AT = each('"2026-11-30T12:00:00+00:00"')
 #: statement's header that the plan doesn't have to use.
 STATEMENTS = [
     ("has_due_schedules", {"since": None}, 1, 0, set()),
-    ("has_overdue_schedules", {"cutoff": "2000-01-01T00:00:00+00:00"}, DUE, 0, set()),
+    ("has_overdue_schedules", {"cutoff": "2000-01-01T00:00:00+00:00"}, 2 * DUE, 0, set()),
     ("find_due_schedules", {"batch": DUE}, 2 * DUE, 0, set()),
     ("lock_schedules_if_due", {"ids": IDS}, 2 * DUE, 0, set()),
     (

@@ -59,9 +59,10 @@ def has_due_schedules(gateway: Gateway, since: datetime | None) -> tuple[bool, d
     return bool(is_due), now
 
 
-def has_overdue_schedules(gateway: Gateway, cutoff: datetime) -> bool:
-    """Return whether a due schedule still has a run from ``cutoff`` or earlier to create."""
-    return bool(gateway.fetch_one("has_overdue_schedules", {"cutoff": cutoff})[0])
+def has_overdue_schedules(gateway: Gateway, cutoff: datetime) -> tuple[bool, bool]:
+    """Return whether a schedule that was due at ``cutoff`` is still due, and whether one of those is unlocked."""
+    has_any, has_unlocked = gateway.fetch_one("has_overdue_schedules", {"cutoff": cutoff})
+    return has_any, has_unlocked
 
 
 def find_due_schedules(gateway: CallerGateway, batch: int) -> DueSchedules:

@@ -18,19 +18,24 @@ select
     pgbroker.clock() as now;
 
 
+-- fragment: overdue_schedules
+-- A failure moves wake_at to the time of the retry, and leaves next_run_at.
+select
+from pgbroker.schedule
+where is_enabled and removed_at is null and wake_at <= pgbroker.clock()
+    and least(wake_at, next_run_at) <= %(cutoff)s::timestamptz
+
+
 -- name: has_overdue_schedules
--- purpose: check whether a due schedule was already due at an earlier time, including one that has failed since
+-- purpose: check whether a schedule that was due at the cutoff is still due, and whether one of those is unlocked
 -- params:  cutoff timestamptz
--- returns: is_overdue
+-- returns: has_any, has_unlocked
 -- moves:
--- locks:   none
+-- locks:   one schedule, for no key update, skipping locked rows
 -- index:   schedule_due
-select exists (
-    select
-    from pgbroker.schedule
-    where is_enabled and removed_at is null and wake_at <= pgbroker.clock()
-        and least(wake_at, next_run_at) <= %(cutoff)s::timestamptz
-) as is_overdue;
+select
+    exists ({{ overdue_schedules }}) as has_any,
+    exists ({{ overdue_schedules }} for no key update skip locked) as has_unlocked;
 
 
 -- name: find_due_schedules
