@@ -24,7 +24,7 @@ class _BurstScheduler(Scheduler):
     """Enqueues once a minute, like the runs from cron that this one keeps from starting.
 
     Otherwise a job that outlasts its schedule's short interval would keep the worker running forever. A schedule that
-    was locked or failed gets an extra tick, because the next minute is too late for the default grace.
+    was locked or failed causes an extra tick, because the next minute is too late for the default grace.
     """
 
     #: When this minute's first tick found due schedules.

@@ -1,5 +1,7 @@
 """A job is running only while Celery has its task, also after a restart of the consumer."""
 
+import signal
+import time
 from collections import Counter
 
 import pytest
@@ -96,3 +98,26 @@ def test_an_outage_is_logged_after_setup_logging_has_disabled_the_loggers(site, 
         " where datname = current_database() and starts_with(application_name, 'pgbroker worker')"
     )
     wait_until(lambda: worker.has_logged("worker.database_lost"), "it logs the outage")
+
+
+@pytest.mark.expects_errors("celery.not_responding")
+def test_a_main_process_that_hangs_is_reported_and_keeps_its_jobs(site):
+    worker = site.start(CELERY_QUICK_CHECKS=True)
+    result = site.begin("held")
+    worker.send(signal.SIGSTOP)
+    wait_until(lambda: worker.has_logged(f"pid={worker.pid} job_ids=[{Job.objects.get().id}]"), "it is reported")
+    worker.send(signal.SIGCONT)
+    site.finish("held")
+    assert final_state(result) is JobState.COMPLETED
+
+
+@pytest.mark.parametrize(("pool", "is_draining"), [("prefork", False), ("prefork", True), ("solo", False)])
+def test_a_long_task_is_not_reported_as_a_hang(site, pool, is_draining):
+    worker = site.start(f"-c 1 -P {pool}", CELERY_QUICK_CHECKS=True)
+    result = site.begin("long")
+    if is_draining:
+        worker.send(signal.SIGTERM)
+    time.sleep(10)  # Over 20 checks.
+    site.finish("long")
+    assert final_state(result) is JobState.COMPLETED
+    assert not worker.has_logged("celery.not_responding")

@@ -66,7 +66,7 @@ def test_only_a_task_with_acks_late_runs_again(site, victim):
 @pytest.mark.oldest
 @pytest.mark.parametrize("message", ["task", "command"])
 @pytest.mark.expects_errors(*(("exited with",) if celery.VERSION < (5, 5) else ()))
-def test_what_arrives_during_a_cold_shutdown_is_not_passed_to_the_pool(site, message):
+def test_a_message_that_arrives_during_a_cold_shutdown_is_not_passed_to_the_pool(site, message):
     worker = site.start()
     assert final_state(site.send("add", 1, 1)) is JobState.COMPLETED
     site.app.control.broadcast("quit_now")

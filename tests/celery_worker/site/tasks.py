@@ -19,10 +19,14 @@ from django.conf import settings
 from django.db import connection, transaction
 
 from django_pgbroker import current_tenant
-from django_pgbroker.contrib.celery.transport import Transport
 from tests.celery_worker.site.app import app
 
 FOLDER = Path(settings.CELERY_FOLDER)
+
+if getattr(settings, "CELERY_QUICK_CHECKS", False):
+    from django_pgbroker.contrib.celery.consumer import pool as sidecar_pool
+
+    sidecar_pool._COMPARE_SECONDS, sidecar_pool._MAX_UNANSWERED_CHECKS = 0, 20
 set_up_by = []
 
 
@@ -236,7 +240,7 @@ def quit_now(state):
     """Start a cold shutdown, and keep reading like an event loop that the signal has interrupted."""
     signal.raise_signal(signal.SIGQUIT)
     record("quitting")
-    Transport.worker.poll(60)
+    state.consumer.connection.transport.worker.poll(60)
 
 
 @control_command()

@@ -180,7 +180,7 @@ class Terminate(NamedTuple):
 
 
 class Check(NamedTuple):
-    """Report the running tasks that Celery no longer has."""
+    """Report the running tasks that Celery no longer has, and send this message back."""
 
 
 class Resize(NamedTuple):

@@ -1,6 +1,7 @@
 """The sidecar's pool, which hands each job to Celery's worker when that has a free slot."""
 
 import json
+import os
 import select
 import signal
 import threading
@@ -56,6 +57,9 @@ _CHECK_SECONDS = 0.25
 #: How often Celery's worker is asked whether it still has the running tasks.
 _COMPARE_SECONDS = 2.0
 
+#: About two minutes. A count doesn't grow while this process is frozen too.
+_MAX_UNANSWERED_CHECKS = 60
+
 #: The longest that an outcome waits for others.
 _COLLECT_SECONDS = 0.05
 
@@ -102,7 +106,7 @@ class CeleryPool:
         self._delivered: set[int] = set()
         #: By fencing token, the jobs that Celery's worker has neither accepted nor declined yet.
         self._offered: dict[int, ClaimedJob] = {}
-        self._max_offers = self._short_successes = 0
+        self._max_offers = self._short_successes = self._unanswered_checks = 0
         self._retries: deque[tuple[ClaimedJob, str, AttemptResult]] = deque()
         self._results: list[AttemptResult] = []
         #: The latest successes whose slots no recorded start has taken yet.
@@ -208,6 +212,8 @@ class CeleryPool:
             case Capacity():
                 self.capacity, self._max_offers = message.tasks, MAX_OFFERS if message.takes_offers else 0
                 self._state.inbox.wake()
+            case Check():
+                self._unanswered_checks = 0
             case Terminate():
                 self._terminate(message)
             case Closed():
@@ -222,12 +228,26 @@ class CeleryPool:
             self._finish(Finished(result, is_reported=False))
 
     def _check(self) -> None:
-        if self._delivered and time.monotonic() >= self._compare_at and not self._link.is_full:
+        if self._delivered and time.monotonic() >= self._compare_at:
             self._compare_at = time.monotonic() + _COMPARE_SECONDS
-            self._link.send(Check())
+            self._send_check()
         for token in list(self._running):
             if self._state.in_flight.is_lost(token):
                 self._terminate(Terminate(token, signal.SIGKILL, is_revoked=False))
+
+    def _send_check(self) -> None:
+        if not self._link.is_full:
+            self._link.send(Check())
+        self._unanswered_checks += 1
+        is_prefork = self._max_offers > 0  # In other pools, a healthy task can block the main process.
+        if is_prefork and self._unanswered_checks == _MAX_UNANSWERED_CHECKS:
+            telemetry.error(
+                "celery.not_responding",
+                "Celery's main process hasn't responded for two minutes, so its jobs can't finish. If it doesn't "
+                "recover, send it SIGKILL.",
+                pid=os.getppid(),
+                job_ids=sorted(self.running_ids()),
+            )
 
     def _terminate(self, message: Terminate) -> None:
         self._link.send(message)

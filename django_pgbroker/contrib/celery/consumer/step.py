@@ -254,7 +254,8 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
                     self._run_commands()
                 case messages.Resize() if not self._is_stopping:
                     self._resize(message.concurrency)
-                case messages.Check() if not self._is_stopping:
+                case messages.Check():
+                    link.send(message)
                     self._check_deliveries()
                 case messages.Ready():
                     self._unready -= 1
@@ -332,7 +333,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
                 self._must_collect = True
 
     def _check_deliveries(self) -> None:
-        if time.monotonic() - self._checked_at < _CHECK_SECONDS:
+        if self._is_stopping or time.monotonic() - self._checked_at < _CHECK_SECONDS:
             return
         if self._must_collect:
             self._must_collect = False
