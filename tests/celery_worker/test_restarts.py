@@ -4,6 +4,7 @@ import signal
 import time
 from collections import Counter
 
+import celery
 import pytest
 from django.db import connection
 
@@ -111,13 +112,16 @@ def test_a_main_process_that_hangs_is_reported_and_keeps_its_jobs(site):
     assert final_state(result) is JobState.COMPLETED
 
 
-@pytest.mark.parametrize(("pool", "is_draining"), [("prefork", False), ("prefork", True), ("solo", False)])
-def test_a_long_task_is_not_reported_as_a_hang(site, pool, is_draining):
-    worker = site.start(f"-c 1 -P {pool}", CELERY_QUICK_CHECKS=True)
-    result = site.begin("long")
-    if is_draining:
-        worker.send(signal.SIGTERM)
+@pytest.mark.parametrize("case", ["prefork", "solo", "warm shutdown", "soft shutdown"])
+def test_a_long_task_is_not_reported_as_a_hang(site, case):
+    if case == "soft shutdown" and celery.VERSION < (5, 5):
+        pytest.skip("Celery 5.4 has no soft shutdown.")
+    settings = {"CELERY_WORKER_SOFT_SHUTDOWN_TIMEOUT": 600} if case == "soft shutdown" else {}
+    worker = site.start("-P solo" if case == "solo" else "-c 1", CELERY_QUICK_CHECKS=True, **settings)
+    site.begin("long")
+    if case.endswith("shutdown"):
+        site.wait_until_listed(worker, "active", 1)
+        worker.send(signal.SIGQUIT if settings else signal.SIGTERM)
     time.sleep(10)  # Over 20 checks.
-    site.finish("long")
-    assert final_state(result) is JobState.COMPLETED
+    assert Job.objects.get().state == JobState.RUNNING
     assert not worker.has_logged("celery.not_responding")

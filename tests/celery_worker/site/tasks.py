@@ -26,7 +26,7 @@ FOLDER = Path(settings.CELERY_FOLDER)
 if getattr(settings, "CELERY_QUICK_CHECKS", False):
     from django_pgbroker.contrib.celery.consumer import pool as sidecar_pool
 
-    sidecar_pool._COMPARE_SECONDS, sidecar_pool._MAX_UNANSWERED_CHECKS = 0, 20
+    sidecar_pool._COMPARE_SECONDS, sidecar_pool._MAX_UNANSWERED_CHECKS = 0.2, 20
 set_up_by = []
 
 

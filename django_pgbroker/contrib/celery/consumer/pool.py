@@ -14,6 +14,7 @@ import psycopg
 from django.db import connections
 
 from django_pgbroker import telemetry
+from django_pgbroker.contrib.celery.app import get_app
 from django_pgbroker.contrib.celery.consumer.link import (
     MAX_OFFERS,
     Capacity,
@@ -57,7 +58,7 @@ _CHECK_SECONDS = 0.25
 #: How often Celery's worker is asked whether it still has the running tasks.
 _COMPARE_SECONDS = 2.0
 
-#: About two minutes. A count doesn't grow while this process is frozen too.
+#: About two minutes. Counting checks instead of seconds ignores a pause of the whole worker.
 _MAX_UNANSWERED_CHECKS = 60
 
 #: The longest that an outcome waits for others.
@@ -240,11 +241,14 @@ class CeleryPool:
             self._link.send(Check())
         self._unanswered_checks += 1
         is_prefork = self._max_offers > 0  # In other pools, a healthy task can block the main process.
-        if is_prefork and self._unanswered_checks == _MAX_UNANSWERED_CHECKS:
+        if not is_prefork or self._unanswered_checks < _MAX_UNANSWERED_CHECKS:
+            return
+        soft_seconds = get_app().conf.get("worker_soft_shutdown_timeout") or 0  # Celery sleeps for this long.
+        if self._unanswered_checks == _MAX_UNANSWERED_CHECKS + float(soft_seconds) // _COMPARE_SECONDS:
             telemetry.error(
                 "celery.not_responding",
-                "Celery's main process hasn't responded for two minutes, so its jobs can't finish. If it doesn't "
-                "recover, send it SIGKILL.",
+                "Celery's main process hasn't responded for two minutes or more, so its jobs stay running. If it "
+                "doesn't recover, send it SIGKILL, which also ends its tasks.",
                 pid=os.getppid(),
                 job_ids=sorted(self.running_ids()),
             )
