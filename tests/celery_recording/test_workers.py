@@ -118,7 +118,7 @@ def test_failures_are_grouped_and_alerted_without_another_process(broker, make_f
 @pytest.mark.expects_errors(*KILLED_CHILD_ERRORS, *TIME_LIMIT_ERRORS)
 def test_outcomes_that_only_the_main_process_sees(broker, site, make_fleet):
     fleet = make_fleet(broker.url)
-    fleet.start("-c 2")
+    fleet.start("-c 1")  # Celery can repeat a task if two children die together.
 
     dead = [fleet.send("die", "a"), fleet.send("wait", "b", time_limit=1), fleet.send("reject", "c", False)]
     fleet.send("die_requeued", "d")

@@ -92,8 +92,9 @@ def test_the_worker_is_celerys_own(site):
 @pytest.mark.expects_errors(*KILLED_CHILD_ERRORS, *TIME_LIMIT_ERRORS, "SoftTimeLimitExceeded")
 def test_lost_children_and_time_limits(site):
     site.start("-c 3 --max-tasks-per-child 2", QUARANTINE_TYPE_AFTER_DEATHS=2)
-    lost = [site.send("die", f"die {number}") for number in range(3)]
-    for each in lost:
+    lost = []
+    for number in range(3):  # One at a time, because Celery can repeat a task if two children die together.
+        lost.append(each := site.send("die", f"die {number}"))
         with pytest.raises(WorkerLostError):
             each.get(**WAIT)
         assert (final_state(each), attempts_of(each)[0].outcome) == (JobState.DEAD, Outcome.LOST)
