@@ -64,6 +64,8 @@ class LeaseKeeper:
         self._heartbeat_seconds = heartbeat = session.options.settings.heartbeat_seconds
         self._overdue_seconds = min(_MAX_MISSED * heartbeat, lease - heartbeat / 2)
         self._backoff = BackoffTimer(cap_seconds=heartbeat / 2)
+        #: The jitter can halve a delay, so this cap lets the retries slow down to the usual interval.
+        self._skip_backoff = BackoffTimer(cap_seconds=2 * heartbeat)
         #: How often the watchdog checks on this keeper, which also advances ``awake_clock``.
         self.check_seconds = min(heartbeat / 8, 1.0)
         self.awake_clock = AwakeClock(max_step=2 * self.check_seconds)
@@ -162,18 +164,23 @@ class LeaseKeeper:
             started = time.monotonic()
             self._tried_since = self.awake_clock() if self._tried_since is None else self._tried_since
             try:
-                self._send_heartbeat(owner)
+                is_recorded = self._send_heartbeat(owner)
             except Exception as error:
                 self._fail(error)
                 wait = self._backoff.next_seconds()
             else:
                 self._succeed(started)
                 wait = max(0.0, self._next_interval() - (time.monotonic() - started))
+                if is_recorded:
+                    self._skip_backoff.reset()
+                else:  # Most locks are brief: the main thread takes one when the worker starts and when it drains.
+                    wait = min(wait, self._skip_backoff.next_seconds())
 
     def _next_interval(self) -> float:
         return self._heartbeat_seconds * (1 - _JITTER * random.random())  # noqa: S311 - jitter, not a secret
 
-    def _send_heartbeat(self, owner: LeaseOwner) -> None:
+    def _send_heartbeat(self, owner: LeaseOwner) -> bool:
+        """Renew the leases, and return whether the worker's row was updated too. A locked row is skipped."""
         margin = self._overdue_seconds - self._heartbeat_seconds
         with self._session.connections.borrow(within=margin / 2) as gateway:
             self._renew(gateway, owner)
@@ -199,6 +206,7 @@ class LeaseKeeper:
             telemetry.error("worker.database_replaced", message)
             self.has_given_up = True
             self._state.stopping.request_drain()
+        return commands is not None
 
     def _renew(self, gateway: Gateway, owner: LeaseOwner) -> None:
         claims = self._state.heartbeats.leave_out_stalled(self._state.in_flight.claims)
