@@ -6,12 +6,14 @@ from django_pgbroker.domain.limits.declared import Limit, LimitValue
 from django_pgbroker.domain.limits.rules import LimitKind
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.maintenance.limits import LimitSweeper
+from django_pgbroker.runtime.notifier import notify_workers
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits.definitions import override_limit
 from django_pgbroker.worker.cycle import run_cycle
 from django_pgbroker.worker.fetching.bounds import ClaimBounds
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from django_pgbroker.worker.session import open_session
+from tests.maintenance.waiting import wait_until
 from tests.store.jobs import result
 
 
@@ -65,6 +67,22 @@ class Claimer:
     def sweep(self):
         """Run the maintenance task for limits, and return how many jobs it woke."""
         return LimitSweeper().tick(self.session.gateway, 1000).moved
+
+
+def wait_for_limited_jobs(rows):
+    """Wait until several workers without maintenance have finished all jobs.
+
+    One worker's claim can lock a parked job just when another would wake it, so this stands in for maintenance. A key
+    with a timer is left to the workers.
+    """
+
+    def have_finished():
+        if not rows.one("select count(wake_at) from pgbroker.limit_key"):
+            for queue in LimitSweeper().tick(rows.gateway, 1000).woken_queues:
+                notify_workers("default", queue)
+        return not rows.one("select count(*) from pgbroker.job")
+
+    wait_until(have_finished, "the jobs finish")
 
 
 def keys_of(claims):

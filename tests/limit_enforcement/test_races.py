@@ -1,6 +1,7 @@
 """Races on one limit key, between two workers or between a worker and a producer."""
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 import pytest
 from django.db import connections, transaction
@@ -11,6 +12,8 @@ from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.limits.admission import prune_limit_keys, read_woken, send_wake_parked_jobs
 from django_pgbroker.worker.cycle import PollResult, run_cycle
 from tests.limit_enforcement.claimers import keys_of
+from tests.maintenance.connections import stopped_in_mid_statement
+from tests.maintenance.rows import Rows
 from tests.maintenance.waiting import wait_until
 from tests.store.jobs import completed
 
@@ -85,6 +88,32 @@ def test_a_job_is_not_parked_behind_an_uncommitted_acknowledgement(declare, conn
         assert second.poll() == []
 
     assert second.claim() == [later.id]
+
+
+@pytest.mark.parametrize("options", ONE_AT_A_TIME)
+def test_maintenance_wakes_a_parked_job_that_a_slower_claim_had_locked(declare, connect, options):
+    """A claim keeps its lock on a row that has stopped being pending since its snapshot."""
+    job = declare(**options)(work)
+    first, slow = connect(), connect()
+    job.enqueue()
+    [claim] = first.poll()
+    later = job.enqueue()
+    poll = slow.poller.poll(1, 0.0)._replace(promote_lower_bound=None)
+
+    def claim_slowly():
+        return PollResult(slow.session, poll).claims
+
+    def prepare():
+        PollResult(slow.session, poll._replace(batch=0, begin=0, scan=0))
+        stack.enter_context(slow.session.gateway.transaction())
+
+    with ExitStack() as stack:
+        with stopped_in_mid_statement(Rows(first.session.gateway), claim_slowly, prepare) as got:
+            first.poll()
+        assert (got, first.finish(claim), later.status()) == ([[]], [], JobState.PARKED)
+
+    assert first.sweep() == 1
+    assert first.claim() == [later.id]
 
 
 def test_late_committed_job_waits_for_running_job_in_its_sequence(declare, connect):

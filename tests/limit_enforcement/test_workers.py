@@ -15,7 +15,7 @@ from django_pgbroker.worker.claims import InFlightJobs
 from django_pgbroker.worker.fetching import fetcher
 from django_pgbroker.worker.fetching.fetcher import Dispatcher, Fetcher
 from django_pgbroker.worker.fetching.poller import QueuePoller
-from tests.limit_enforcement.claimers import override
+from tests.limit_enforcement.claimers import override, wait_for_limited_jobs
 from tests.maintenance.waiting import wait_until
 
 
@@ -64,7 +64,7 @@ def test_a_worker_that_prefetched_slow_jobs_gives_their_slots_to_another(declare
     gate.wait_until_arrived(2)
 
 
-def test_a_failing_job_keeps_its_place_in_its_sequence(declare, start):
+def test_a_failing_job_keeps_its_place_in_its_sequence(declare, start, rows):
     order, lock = [], threading.Lock()
 
     @declare(sequence_key="only")
@@ -75,7 +75,9 @@ def test_a_failing_job_keeps_its_place_in_its_sequence(declare, start):
             raise ValueError(number)
 
     apply.enqueue_many({"number": number} for number in range(7))
-    for worker in [start(until_empty=True), start(until_empty=True)]:
+    workers = [start(until_empty=True), start(until_empty=True)]
+    wait_for_limited_jobs(rows)
+    for worker in workers:
         worker.join()
 
     assert order == [0, 0, 1, 2, 3, 3, 4, 5, 6, 6]

@@ -39,18 +39,22 @@ def rows(broker_database: None) -> Iterator[Rows]:
 
 
 @contextmanager
-def stopped_in_mid_statement(rows: Rows, run: Callable[[], object]) -> Iterator[list[object]]:
+def stopped_in_mid_statement(
+    rows: Rows, run: Callable[[], object], prepare: Callable[[], object] = lambda: None
+) -> Iterator[list[object]]:
     """Run a statement in a thread and pause it in ``pgbroker.clock()``, after its snapshot and before its locks.
 
-    The statement resumes when the block exits, and its result is appended to the yielded list.
+    The statement resumes when the block exits, and its result is appended to the yielded list. If the planner calls
+    the function, pass ``prepare`` to cache the plan. Otherwise the statement pauses before its snapshot.
     """
     answers: list[object] = []
     thread = threading.Thread(target=lambda: answers.append(run()))
-    rows.run("select pg_advisory_lock(42)")
     rows.run(
         "create or replace function pgbroker.clock() returns timestamptz language plpgsql stable parallel safe"
         " as $$ begin perform pg_advisory_xact_lock_shared(42); return statement_timestamp(); end $$"
     )
+    prepare()
+    rows.run("select pg_advisory_lock(42)")
     try:
         thread.start()
         waiting = "select 1 from pg_locks where locktype = 'advisory' and objid = 42 and not granted"
