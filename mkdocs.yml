@@ -42,6 +42,7 @@ nav:
       - start/tutorial.md
       - start/local-development.md
       - start/celery.md
+      - start/celery-switch.md
       - start/celery-to-jobs.md
       - start/django-tasks.md
       - start/other-queues.md

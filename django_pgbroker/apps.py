@@ -6,6 +6,7 @@ import sys
 from collections.abc import Mapping
 from contextlib import suppress
 from importlib import import_module
+from importlib.util import find_spec
 from types import ModuleType
 from typing import Any
 
@@ -13,11 +14,12 @@ from django.apps import AppConfig, apps
 from django.conf import settings
 from django.core.checks import Tags, register
 from django.db.models.signals import post_migrate, pre_migrate
-from django.utils.module_loading import import_string
+from django.utils.module_loading import import_string, module_has_submodule
 from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker import checks, telemetry
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.destinations import OWN_BROKER
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.names import OUTBOX_QUEUE
 from django_pgbroker.lazy import lazy_function
@@ -25,6 +27,7 @@ from django_pgbroker.runtime import tenant_cursors
 from django_pgbroker.runtime.discovery import discover
 
 _reconcile_schema = lazy_function("django_pgbroker.migrations._hooks.reconcile_schema")
+_announce_removal = lazy_function("django_pgbroker.migrations._hooks.announce_removal")
 _prepare_migrated_schema = lazy_function("django_pgbroker.migrations._hooks.prepare_migrated_schema")
 _exit_on_early_sigterm = lazy_function("django_pgbroker.runtime.stopping.exit_on_early_sigterm")
 
@@ -76,6 +79,7 @@ class PgbrokerConfig(AppConfig):
         register(checks.check_retry_defaults, deploy=True)
         register(checks.check_inline, deploy=True)
         pre_migrate.connect(_reconcile_schema, sender=self)
+        pre_migrate.connect(_announce_removal, sender=self)
         post_migrate.connect(_prepare_migrated_schema, sender=self)
         tenant_cursors.install()
         if get_settings().worker_in_process:
@@ -111,9 +115,8 @@ def default_worker_queues() -> list[str]:
 
 
 def _import_celery_adapter() -> ModuleType | None:
-    """Import the adapter only if the project has imported Celery, or its settings ask for ``pgbroker://``."""
-    url = os.environ.get("CELERY_BROKER_URL") or getattr(settings, "CELERY_BROKER_URL", None)
-    if not sys.modules.get("celery") and not str(url).startswith("pgbroker://"):
+    """Import the adapter only if the project uses Celery, which a later app's ``ready()`` may be first to import."""
+    if not (sys.modules.get("celery") or _names_own_broker() or _has_celery_module()):
         return None
     try:
         return import_module("django_pgbroker.contrib.celery")
@@ -121,6 +124,21 @@ def _import_celery_adapter() -> ModuleType | None:
         raise ConfigurationError(
             f"The broker URL 'pgbroker://' needs Celery ({error}). Run: pip install 'django-pgbroker[celery]'"
         ) from error
+
+
+def _names_own_broker() -> bool:
+    """Return whether a setting asks for ``pgbroker://``, with any namespace or none."""
+    if url := os.environ.get("CELERY_BROKER_URL"):
+        return url.startswith(OWN_BROKER)
+    urls = [getattr(settings, name) for name in dir(settings) if name.endswith(("BROKER_URL", "BROKER_WRITE_URL"))]
+    urls = [url for url in urls if issubclass(type(url), str)]  # isinstance() would evaluate a lazy object.
+    return any(str(url).startswith(OWN_BROKER) for url in (getattr(settings, "CELERY_BROKER_URL", None), *urls))
+
+
+def _has_celery_module() -> bool:
+    """Return whether the project has the usual ``celery.py``, which can set the URL itself."""
+    package = sys.modules.get((settings.SETTINGS_MODULE or "").partition(".")[0])
+    return bool(package and module_has_submodule(package, "celery") and find_spec("celery"))
 
 
 def _import_task_registration() -> ModuleType | None:

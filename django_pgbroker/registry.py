@@ -107,6 +107,7 @@ class JobType:
 
     #: Whether crashes can quarantine the type or a job. Otherwise such a job becomes a dead letter.
     can_be_quarantined: ClassVar[bool] = True
+    is_celery_task: ClassVar[bool] = False
     #: ``migrate`` doesn't import Celery's task modules.
     is_stored_by_migrate: ClassVar[bool] = True
     #: Whether a job that is stored with the longest timeout gets that of the worker's own job type instead.

@@ -23,6 +23,7 @@ from django_pgbroker.admin.import_errors import tolerate_import_errors
 from django_pgbroker.admin.navigation import NAVIGATION_MEDIA, related_pages, theme_media, title_of
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.admin.sites import extend_site
+from django_pgbroker.admin.themes import is_theme_replaced
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.presenters.text import Text
 from django_pgbroker.presenters.values import Section
@@ -64,6 +65,11 @@ class ReadOnlyAdmin(_ModelAdmin):
     search_help_text = _("Search by job ID.")
     change_list_template = "django_pgbroker/admin/list.html"
     change_form_template = "django_pgbroker/admin/detail.html"
+
+    @property
+    def is_theme_replaced(self) -> bool:
+        """Choose the parent of both templates, whichever view renders them."""
+        return is_theme_replaced()
 
     @property
     @override

@@ -36,7 +36,7 @@ from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
 from django_pgbroker.models import ArchivedJob, Job, Worker
 from django_pgbroker.models.managers import Left
-from django_pgbroker.presenters.text import describe_attempts, describe_job, format_amount, job_label
+from django_pgbroker.presenters.text import describe_job, format_amount, job_label
 from django_pgbroker.runtime.encryption import find_sensitive
 
 
@@ -107,11 +107,18 @@ class BaseJobAdmin(JobDetailAdmin):
 
     @admin.display(description=gettext_lazy("attempts"))
     def attempts(self, job: Any) -> str:
-        return describe_attempts(job)
+        from django_pgbroker.admin.celery_tasks import describe_tries, read_listed_task
+
+        return describe_tries(job, read_listed_task(job))
 
     @admin.display(description=gettext_lazy("job type and arguments"))
     def summary(self, job: Any) -> SafeString:
-        arguments = describe_arguments(getattr(job, "preview", []), find_sensitive(job.job_type.name))
+        from django_pgbroker.admin.celery_tasks import preview_call, read_listed_task
+
+        if task := read_listed_task(job):
+            arguments = preview_call(job, task)
+        else:
+            arguments = describe_arguments(getattr(job, "preview", []), find_sensitive(job.job_type.name))
         return format_html('<div>{0}<code class="pgb-preview" title="{1}">{1}</code></div>', job_type(job), arguments)
 
     @admin.display(description=gettext_lazy("enqueued"))

@@ -9,6 +9,7 @@ from django.template.loader import render_to_string
 from django.utils.translation import gettext as _
 
 from django_pgbroker.admin.access import can_view_executions
+from django_pgbroker.admin.celery_tasks import view_task
 from django_pgbroker.admin.rendering import HtmlRenderer
 from django_pgbroker.domain.job_logs import MAX_RECORDS
 from django_pgbroker.domain.text import make_lines_printable
@@ -27,7 +28,8 @@ _LOG_CHARACTERS = 200_000
 def list_sections(site: AdminSite, request: HttpRequest, job: Any) -> list[Section]:
     detail = read_job_detail(job)
     timeline = _draw_timeline(detail, HtmlRenderer(site, job.read_at, request), request)
-    return job_sections(detail, [_draw_log(detail), timeline], has_traceback=can_view_executions(request))
+    history = [_draw_log(detail), timeline]
+    return job_sections(detail, history, has_traceback=can_view_executions(request), task=view_task(detail))
 
 
 def _draw_timeline(detail: JobDetail, renderer: HtmlRenderer, request: HttpRequest) -> Section:

@@ -1,6 +1,6 @@
 """The frame around every page: the admin menu, the links to related pages and the theme's static files.
 
-Themes are supported with static files only, so the admin classes are the same under every theme.
+Themes are supported with templates and static files only, so the admin classes are the same under every theme.
 """
 
 from typing import Any
@@ -14,6 +14,7 @@ from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker import models
 from django_pgbroker.admin.access import Viewer
+from django_pgbroker.admin.themes import is_theme_replaced
 
 NAVIGATION_MEDIA = Media(css={"all": ["django_pgbroker/navigation.css"]})
 
@@ -85,7 +86,9 @@ def _group_of(model: type[Model]) -> tuple[type[Model], ...]:
 def theme_media() -> Media:
     """Return the stylesheets and scripts that every page needs under the installed theme."""
     stylesheets, scripts = ["django_pgbroker/admin.css"], []
-    if apps.is_installed("unfold"):
+    if is_theme_replaced():
+        stylesheets.insert(0, "django_pgbroker/standalone.css")
+    elif apps.is_installed("unfold"):
         stylesheets.append("django_pgbroker/unfold.css")
         scripts.append("django_pgbroker/unfold.js")
     return Media(css={"all": stylesheets}, js=scripts)

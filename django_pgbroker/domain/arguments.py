@@ -2,7 +2,7 @@
 
 import inspect
 import types
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Literal, NamedTuple, Union, get_args, get_origin
@@ -52,6 +52,7 @@ class HandlerSignature:
         takes_context: Whether the handler has a ``ctx`` parameter.
         other_annotations: The annotations of ``**kwargs`` and the return value.
         keys_omit_none: Whether keys leave out a required argument that is ``None``. Stored keys depend on this.
+        skippable: The positional parameters that a decorator may supply, each with whether it needs the caller's value.
     """
 
     parameters: tuple[Parameter, ...]
@@ -60,6 +61,7 @@ class HandlerSignature:
     takes_context: bool
     other_annotations: tuple[tuple[str, object], ...] = ()
     keys_omit_none: bool = False
+    skippable: tuple[tuple[str, bool], ...] = ()
 
     @property
     def names(self) -> list[str]:
@@ -68,6 +70,15 @@ class HandlerSignature:
     @cached_property
     def optional_names(self) -> frozenset[str]:
         return frozenset(parameter.name for parameter in self.parameters if not parameter.is_required)
+
+    def name_positions(self, count: int, keywords: Collection[str]) -> tuple[str, ...]:
+        """Name a call's positional arguments. Skip a parameter that a decorator may supply, if the call then fits."""
+        if not self.skippable:
+            return self.positional
+        skippable = dict(self.skippable)
+        names = tuple(name for name in self.positional if not (name in skippable and name in keywords))
+        others = tuple(name for name in names if skippable.get(name, True))
+        return others if count <= len(others) and not any(name in keywords for name in others[:count]) else names
 
     def find_mismatch(self, arguments: Mapping[str, object]) -> str | None:
         """Describe a missing or unexpected argument. Return ``None`` if there is none."""
@@ -92,8 +103,9 @@ def read_signature(handler: Callable[..., Any]) -> HandlerSignature:
     Raises:
         ConfigurationError: The signature can't be inspected, or a parameter can't be passed by keyword.
     """
+    taken: dict[str, bool] = {}
     try:
-        parameters, return_annotation = find_parameters(handler), inspect_signature(handler).return_annotation
+        parameters, return_annotation = find_parameters(handler, taken), inspect_signature(handler).return_annotation
     except (TypeError, ValueError) as error:
         raise ConfigurationError(
             f"Could not read the signature of {handler!r}: {error}. Wrap it in a function."
@@ -121,6 +133,7 @@ def read_signature(handler: Callable[..., Any]) -> HandlerSignature:
             *(("**", each.annotation) for each in given if each.kind is each.VAR_KEYWORD),
         ),
         keys_omit_none=has_open_wrapper(handler),
+        skippable=tuple(taken.items()),
     )
 
 
@@ -132,7 +145,7 @@ def bind_arguments(
     Raises:
         InvalidArguments: An argument is missing, unknown, repeated, reserved or of the wrong JSON type.
     """
-    positional = signature.positional
+    positional = signature.name_positions(len(args), kwargs)
     if len(args) > len(positional):
         raise InvalidArguments(
             job_type, "", f"Expected at most {counted(len(positional), 'positional argument')}, got {len(args)}."

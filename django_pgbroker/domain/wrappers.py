@@ -34,9 +34,12 @@ def inspect_signature(handler: Callable[..., Any], *, follow_wrapped: bool = Tru
         return inspect.signature(handler, follow_wrapped=follow_wrapped)
 
 
-def find_parameters(handler: Any) -> list[Parameter]:
-    """Return the parameters that a caller of the outermost wrapper can pass."""
-    parameters = _unwrap(handler)
+def find_parameters(handler: Any, taken: dict[str, bool]) -> list[Parameter]:
+    """Return the parameters that a caller of the outermost wrapper can pass.
+
+    Add to ``taken`` those that a wrapper may either supply or pass on, each with whether it needs the caller's value.
+    """
+    parameters = _unwrap(handler, taken)
     if not hasattr(handler, "__wrapped__"):
         return parameters
     # Only a wrapper can supply a positional-only parameter. If one might, it has been made optional.
@@ -52,10 +55,10 @@ def has_open_wrapper(handler: Any) -> bool:
     return bool(handler.__code__.co_flags & inspect.CO_VARKEYWORDS)
 
 
-def _unwrap(handler: Any) -> list[Parameter]:
+def _unwrap(handler: Any, taken: dict[str, bool]) -> list[Parameter]:
     if not hasattr(handler, "__wrapped__") or hasattr(handler, "__signature__") or inspect.ismethod(handler):
         return list(inspect_signature(handler).parameters.values())
-    inner = _unwrap(handler.__wrapped__)
+    inner = _unwrap(handler.__wrapped__, taken)
     if type(handler) is not FunctionType:
         return _relax(inner)
     if handler.__code__ is _CONTEXT_WRAPPER:
@@ -65,7 +68,7 @@ def _unwrap(handler: Any) -> list[Parameter]:
     if not own or own[-1].kind is not Parameter.VAR_KEYWORD:
         positional = {each.name: each.kind for each in inner if each.kind is Parameter.POSITIONAL_OR_KEYWORD}
         return [each.replace(kind=positional.get(name, each.kind)) for name, each in named.items()] or own
-    supplied, is_certain = _read_wrapper(handler, [each.name for each in own if each.kind in _VARIADIC], inner)
+    supplied, is_certain = _read_wrapper(handler, [each.name for each in own if each.kind in _VARIADIC], inner, taken)
     passed = [each for each in inner if each.name not in supplied or each.name in named]
     merged = {name: each for name, each in named.items() if each.kind is not Parameter.KEYWORD_ONLY}
     for each in passed if is_certain else _relax(passed):
@@ -83,7 +86,9 @@ def _relax(parameters: list[Parameter]) -> list[Parameter]:
     return relaxed if is_open else [*relaxed, Parameter("_others", Parameter.VAR_KEYWORD)]
 
 
-def _read_wrapper(wrapper: Any, variadic: list[str], inner: list[Parameter]) -> tuple[set[str], bool]:
+def _read_wrapper(
+    wrapper: Any, variadic: list[str], inner: list[Parameter], taken: dict[str, bool]
+) -> tuple[set[str], bool]:
     """Return the arguments that a wrapper always supplies, and whether it passes on all others untouched."""
     try:
         nodes = list(ast.walk(ast.parse(textwrap.dedent(inspect.getsource(wrapper.__code__)))))
@@ -111,15 +116,25 @@ def _read_wrapper(wrapper: Any, variadic: list[str], inner: list[Parameter]) -> 
         if isinstance(node, ast.Name) and node.id in (variadic if isinstance(node.ctx, ast.Store) else variadic[-1:])
     ]
     is_untouched = [each for each in unpacked if each not in variadic[:-1]] == uses == variadic[-1:] * len(calls)
-    is_certain = is_untouched and all(each == supplied[0] for each in supplied)
+    is_certain = is_untouched and all(each.keys() == supplied[0].keys() for each in supplied)
     # The wrapper may take an argument out of kwargs by name and pass it on in another way.
     values = (
         [] if is_certain else [*closure.values(), *(node.value for node in nodes if isinstance(node, ast.Constant))]
     )
-    return set.intersection(*supplied) - {each for each in values if type(each) is str}, is_certain
+    names = set(supplied[0]).intersection(*supplied) - {each for each in values if type(each) is str}
+    if not is_certain:
+        from django_pgbroker.domain.taken_arguments import WrapperSource  # noqa: PLC0415 - few projects need it
+
+        source = WrapperSource(wrapper, nodes, variadic[-1])
+        for name in sorted(names):
+            if source.reads(name) or any(source.may_take(name, each[name]) for each in supplied):
+                names.remove(name)
+                taken[name] = source.requires(name)
+    return names, is_certain
 
 
-def _list_supplied(call: ast.Call, inner: list[Parameter]) -> set[str]:
+def _list_supplied(call: ast.Call, inner: list[Parameter]) -> dict[str, ast.expr]:
     """Workers pass arguments by keyword, so the wrapper's ``*args`` is empty."""
-    count = sum(not isinstance(each, ast.Starred) for each in call.args)
-    return {each.name for each in inner[:count]} | {each.arg for each in call.keywords if each.arg}
+    values = [each for each in call.args if not isinstance(each, ast.Starred)]
+    by_position = {each.name: value for each, value in zip(inner, values, strict=False)}
+    return by_position | {each.arg: each.value for each in call.keywords if each.arg}

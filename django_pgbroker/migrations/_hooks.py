@@ -17,6 +17,7 @@ from django.db.migrations.recorder import MigrationRecorder
 from django.db.models.signals import post_migrate
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.schema_locks import MIGRATE_LOCK
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.migrations._schema_change import HOW_TO_DISCARD, build_schema, defer_permissions, restore_roles
@@ -25,6 +26,7 @@ from django_pgbroker.operations.databases import ignoring_inline
 from django_pgbroker.operations.schedules.sync_report import describe_sync
 from django_pgbroker.operations.setup.database_roles import read_access
 from django_pgbroker.operations.setup.installation import (
+    count_unfinished_work,
     has_stored_work,
     is_installed,
     loading_only_schedules,
@@ -73,6 +75,31 @@ def reconcile_schema(*, sender: AppConfig, using: str, plan: Sequence[tuple[Migr
             )
         elif (last := _find_version_for_data_migrations(sender.label, planned)) and not is_installed(using):
             build_schema(schema_editor, last=last)
+
+
+def announce_removal(
+    *,
+    sender: AppConfig,
+    using: str,
+    plan: Sequence[tuple[Migration, bool]] = (),
+    verbosity: int = 1,
+    stdout: TextIO | None = None,
+    **_: Any,
+) -> None:
+    """Print what ``migrate django_pgbroker zero`` deletes. A loss of jobs is reported at any verbosity."""
+    undone = [(each.app_label, each.name) for each, is_backwards in plan or () if is_backwards]
+    if (sender.label, "0001_initial") not in undone or not _is_ours(sender, using):
+        return
+    if (counts := count_unfinished_work(using)) is None:
+        return
+    line = (
+        f"Dropping the django_pgbroker tables deletes {counted(counts[0], 'unfinished job')} and "
+        f"{counted(counts[1], 'dead letter')}.\n"
+    )
+    if verbosity:
+        (stdout or sys.stdout).write(line)
+    elif any(counts):
+        sys.stderr.write(line)
 
 
 def _find_version_for_data_migrations(label: str, planned: Sequence[Migration]) -> int | None:

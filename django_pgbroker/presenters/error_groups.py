@@ -1,5 +1,7 @@
 """The page of an error group."""
 
+from collections.abc import Mapping
+
 from django.utils.translation import gettext as _
 
 from django_pgbroker.domain.formatting import full_class_name
@@ -20,7 +22,8 @@ from django_pgbroker.presenters.values import (
 )
 
 
-def error_group_sections(detail: ErrorDetail) -> list[Section]:
+def error_group_sections(detail: ErrorDetail, attempts: Mapping[int, str] | None = None) -> list[Section]:
+    """Return the page. ``attempts`` can replace the text in that column, by the ID of a dead letter."""
     group = detail.group
     fingerprint, dead = write_fingerprint(group.fingerprint), group.dead_count
     fields = [
@@ -44,7 +47,7 @@ def error_group_sections(detail: ErrorDetail) -> list[Section]:
         operator_decision(_("Quarantined"), group.quarantined_at, group.quarantined_by, group.quarantine_reason),
         Section(_("Sample traceback"), sample, text=group.traceback),
         _members(detail),
-        _dead_letters(detail),
+        _dead_letters(detail, attempts or {}),
     ]
 
 
@@ -67,7 +70,7 @@ def _members(detail: ErrorDetail) -> Section:
     )
 
 
-def _dead_letters(detail: ErrorDetail) -> Section:
+def _dead_letters(detail: ErrorDetail, attempts: Mapping[int, str]) -> Section:
     errors = without_repeats(
         (error_excerpt(None, job.error_message) for job in detail.dead_letters),
         error_excerpt(None, detail.group.message),
@@ -78,7 +81,7 @@ def _dead_letters(detail: ErrorDetail) -> Section:
             name(job.job_type.name),
             job.queue.name,
             job.tenant.name,
-            describe_attempts(job),
+            attempts.get(job.pk) or describe_attempts(job),
             job.finished_at,
             error,
         )

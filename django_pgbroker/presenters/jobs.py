@@ -4,7 +4,7 @@ import json
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from django.utils.translation import gettext as _
 
@@ -48,32 +48,43 @@ _SHORT_ARGUMENT = 60
 class JobSection(Section):
     """A section with its own layout in the admin. Sections with ``half`` or ``traceback`` can share a row."""
 
-    layout: Literal["summary", "half", "traceback", "timeline", "log", "wait"] = "half"
+    layout: Literal["summary", "half", "traceback", "timeline", "log", "wait", "call", "folded"] = "half"
 
 
-def job_sections(detail: JobDetail, history: Sequence[Section], *, has_traceback: bool = True) -> list[Section]:
+class TaskView(NamedTuple):
+    """The parts of a Celery task's page that replace the attempts, the arguments, the cursor and the retry policy."""
+
+    retries: Field
+    call: Section
+    raw_message: Section
+
+
+def job_sections(
+    detail: JobDetail, history: Sequence[Section], *, has_traceback: bool = True, task: TaskView | None = None
+) -> list[Section]:
     """Return the page. The admin and the command each draw their own sections about attempts, the ``history``."""
     job = detail.job
     traceback = detail.last_failure.traceback if detail.last_failure and has_traceback else None
     return [
-        _summary(detail),
+        _summary(detail, task),
         _wait_causes(detail),
         *_stack(detail),
-        *_arguments(detail),
+        *([task.call] if task else _arguments(detail)),
         *_traceback(detail),
         *(wait_sections(job, detail.limit_waits) if detail.is_live else [*_result(job), *_outcome(job, traceback)]),
         *_progress(detail),
         *history,
-        *_steps(detail),
+        *(() if task else _steps(detail)),
         *dependency_sections(detail.dependencies, job.tenant.name),
         *_occurrence(detail),
-        *_retries(detail),
+        *(() if task else _retries(detail)),
         *(_live_times(job) if detail.is_live else _finished_times(job)),
         Section(_("Details"), _detail_fields(detail)),
         Section(
             _("Headers"),
             text=pretty_json(headers) if (headers := getattr(detail.payload_row, "headers", None)) else None,
         ),
+        *([task.raw_message] if task else ()),
     ]
 
 
@@ -92,14 +103,14 @@ def run_time(execution: Any) -> timedelta | None:
     return execution.finished_at - execution.leased_at if execution.leased_at else None
 
 
-def _summary(detail: JobDetail) -> Section:
+def _summary(detail: JobDetail, task: TaskView | None) -> Section:
     job, group_id = detail.job, detail.job.run_group_id
     tags = [ListLink("job", {"q": tag_search(tag)}, tag, tag) for tag in detail.tags]
     fields = [
         (_("State"), state_badge(detail)),
         (_("Job type"), name(job.job_type.name)),
         (_("Queue"), named_link("queue", job.queue)),
-        (_("Attempts"), describe_attempts(job)),
+        task.retries if task else (_("Attempts"), describe_attempts(job)),
         *(_waiting_fields(detail) if detail.is_live else ()),
         *optional(
             (_("Run group"), group_id and (named_link("rungroup", job.run_group) or f"#{group_id}")),

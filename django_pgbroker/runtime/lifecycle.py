@@ -11,6 +11,8 @@ class WorkerEvent(Enum):
     STARTING = auto()
     #: The worker is connected, and creates the rows of its queues. A receiver can return more queues to serve.
     DECLARING = auto()
+    #: The worker is about to claim with its first or with changed options, and waits for the receivers.
+    SERVING = auto()
     READY = auto()
     HEARTBEAT = auto()
     DRAINING = auto()
@@ -19,7 +21,8 @@ class WorkerEvent(Enum):
     CHILD_STOPPING = auto()
 
 
-#: Passes ``event``, and for ``STARTING`` and ``DECLARING`` the worker's ``options``.
+#: Passes ``event``, and for ``STARTING`` and ``DECLARING`` the worker's ``options``. For ``SERVING``,
+#: it passes the ``worker``, and the event ``until``, which is set when these options no longer apply.
 worker_event = Signal()
 
 #: Passes ``jobs`` and ``using``, before the commit. No worker will report these jobs, because none had claimed them.

@@ -14,7 +14,9 @@ from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.forwarding import forwarding_target
+from django_pgbroker.domain.limits.rules import MAX_RATE, LimitKind
 from django_pgbroker.domain.names import INTERNAL_JOB_TYPES
+from django_pgbroker.models import Limit
 from django_pgbroker.operations.databases import committing
 from django_pgbroker.operations.doctor.finding import Level
 from django_pgbroker.operations.doctor.schedules import compare_declared_schedules
@@ -77,7 +79,7 @@ def checking_setup(
     served = {each.database: [share.name for share in each.queues] for each in workers}
     # Check every database, because each needs a worker to forward its jobs.
     databases = options.settings.databases if options.database in options.settings.databases else [options.database]
-    checks: list[Check] = [partial(_check_queues, served), _check_schedules, _check_job_types]
+    checks: list[Check] = [partial(_check_queues, served), _check_schedules, _check_job_types, _check_rate_limits]
     if not (with_maintenance or options.until_empty):
         checks.append(_check_scheduler)
     _sync_if_debugging(databases, disconnect, write)
@@ -97,7 +99,7 @@ def checking_schedules(
     _sync_if_debugging([database], connections.close_all, write)
     checks: list[Check] = [_check_schedules, _check_scheduled_queues]
     if runs_jobs:
-        checks.append(_check_job_types)
+        checks += [_check_job_types, _check_rate_limits]
     with _checking(checks, [database], connections.close_all, is_brief=is_brief):
         yield
 
@@ -195,6 +197,19 @@ def _check_job_types(database: str) -> None:
             f"{_list_some(names)}. Start a worker that has their code, or cancel the jobs. If you renamed a job type, "
             "add the old name to `aliases` in @job.",
             job_types=_Names(names),
+            database=database,
+        )
+
+
+def _check_rate_limits(database: str) -> None:
+    """On other brokers, a restart undoes Celery's ``control.rate_limit()``."""
+    for limit in Limit.objects.using(database).filter(kind=LimitKind.RATE, overridden_by="celery"):
+        value = "off" if limit.maximum == MAX_RATE else f"{limit.maximum} per {limit.per_seconds:g}s"
+        telemetry.warning(
+            "celery.rate_limit_stored",
+            f"The rate limit from an earlier control.rate_limit() still applies to all workers: {value}. To undo it, "
+            f"run `manage.py pgbroker_limits reset {limit.name} --kind rate`.",
+            job_type=limit.name,
             database=database,
         )
 

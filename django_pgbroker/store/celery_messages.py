@@ -1,10 +1,14 @@
 """Store and read Celery's control commands, their replies, and events."""
 
 from collections.abc import Collection, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
+
+import psycopg
+from psycopg.pq import TransactionStatus
 
 from django_pgbroker.store.arrays import array_of_texts
-from django_pgbroker.store.gateway import CallerGateway, Gateway
+from django_pgbroker.store.gateway import CallerGateway, Gateway, run_directly
+from django_pgbroker.store.statement import ON_PRIMARY, statement
 
 #: How long a subscription lasts unless it is renewed, and how long a message waits for its subscriber.
 EXPIRY_SECONDS = 60.0
@@ -53,3 +57,18 @@ def find_control_privileges(gateway: CallerGateway) -> tuple[bool, bool]:
     """Return whether the caller's role may list workers, and whether it may send them messages."""
     [(may_list, may_send)] = gateway.fetch("find_control_privileges")
     return may_list, may_send
+
+
+def may_have_monitors(connection: psycopg.Connection[Any]) -> bool:
+    """Use a caller's connection. The query isn't logged, and an error leaves its transaction usable."""
+    text = ON_PRIMARY + statement("may_have_celery_monitors").text
+    is_in_transaction = connection.pgconn.transaction_status == TransactionStatus.INTRANS
+    if is_in_transaction:
+        run_directly(connection, "savepoint pgbroker_monitors")
+    try:
+        return run_directly(connection, text).get_value(0, 0) == b"t"
+    finally:
+        if is_in_transaction:
+            if connection.pgconn.transaction_status == TransactionStatus.INERROR:
+                run_directly(connection, "rollback to savepoint pgbroker_monitors")
+            run_directly(connection, "release savepoint pgbroker_monitors")

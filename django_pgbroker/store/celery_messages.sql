@@ -81,3 +81,14 @@ select queue, body from taken where expires_at > pgbroker.clock() order by id;
 -- locks:   none
 -- index:   system catalog
 select has_table_privilege('pgbroker.worker', 'select'), has_table_privilege('pgbroker.celery_message', 'insert');
+
+
+-- name: may_have_celery_monitors
+-- purpose: check for a subscription to events, on a connection whose policies may hide it
+-- params:
+-- returns: one boolean
+-- moves:
+-- locks:   none
+-- index:
+select row_security_active('pgbroker.celery_subscription')
+    or exists (select from pgbroker.celery_subscription where right(exchange, 7) <> '.pidbox');

@@ -11,6 +11,8 @@ from django_pgbroker.store.live_workers import list_live_workers
 #: The number of pending jobs scanned per queue. Only jobs at the head of a queue slow down claims.
 _HEAD = 1_000
 
+_MAX_CHECKED = 100_000
+
 
 class MovedJobs(NamedTuple):
     """The number of jobs moved for one job type or queue."""
@@ -85,3 +87,9 @@ def find_undeclared_types(gateway: CallerGateway, declared: Iterable[str]) -> li
     """
     params = {"declared": array_of_texts(declared), "head": _HEAD, "lost_after": float(LOST_AFTER_HEARTBEATS)}
     return [name for (name,) in gateway.fetch("find_undeclared_types", params)]
+
+
+def count_undeclared_tasks(gateway: CallerGateway, declared: Iterable[str]) -> list[tuple[str, int, bool]]:
+    """Return each type of unfinished Celery tasks that isn't ``declared``, its count, and if a live worker has it."""
+    params = {"declared": array_of_texts(declared), "lost_after": float(LOST_AFTER_HEARTBEATS), "most": _MAX_CHECKED}
+    return sorted(gateway.fetch("count_undeclared_tasks", params))

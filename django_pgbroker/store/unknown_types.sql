@@ -220,3 +220,30 @@ where id in (select id from waiting)
        limit 1
    )
 order by name;
+
+
+-- name: count_undeclared_tasks
+-- purpose: count the unfinished Celery tasks of the types that this code doesn't have, for the doctor
+-- params:  declared text[] (job types in this process's code), lost_after float8 (heartbeats), most bigint (jobs to check)
+-- returns: name, count, whether a live worker has the type
+-- moves:
+-- locks:   none
+-- index:   job_payload_pkey
+-- No job is read if every job type is declared. Otherwise this can read all of them, because no index has the type.
+with unknown as materialized (
+    select id, name from pgbroker.job_type where name <> all (%(declared)s::text[])
+),
+found as materialized (
+    select id, job_type_id
+    from pgbroker.job
+    where exists (select from unknown) and job_type_id = any (array(select id from unknown))
+    limit %(most)s::bigint
+)
+select (select name from unknown where unknown.id = found.job_type_id), count(*), exists (
+    select from pgbroker.worker
+    where stopped_at is null and found.job_type_id = any (job_type_ids)
+      and heartbeat_at > (select pgbroker.clock()) - heartbeat_seconds * %(lost_after)s::float8 * interval '1 second'
+)
+from found
+where (select headers ? 'pgbroker.celery' from pgbroker.job_payload where job_id = found.id)
+group by job_type_id;

@@ -108,7 +108,7 @@ aassert_not_enqueued = sync_to_async(assert_not_enqueued)
 def _bind(job_type: JobType, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
     """Name the arguments. Unlike ``JobType.bind``, this allows missing ones and values of any type."""
     signature = job_type.signature
-    positional: Sequence[str] = signature.positional
+    positional: Sequence[str] = signature.name_positions(len(args), kwargs)
     if declaration := find_task_declaration(job_type):
         with suppress(TypeError):  # Raised for an incomplete call.
             return dict(declaration.parameters.pack(args, kwargs)[0])

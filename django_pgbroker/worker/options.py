@@ -2,7 +2,7 @@
 
 import os
 import socket
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from functools import cached_property
@@ -15,6 +15,7 @@ from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.names import OUTBOX_QUEUE, check_queue_name, is_delivery, suggest
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.cpus import count_usable_cpus
+from django_pgbroker.worker.fetching.throttle import Throttle
 
 MAX_SLOTS = 1000
 MAX_COROUTINES = 10_000
@@ -171,6 +172,11 @@ class WorkerOptions:
     def serves(self, job_type: JobType, queue: str) -> bool:
         """Otherwise each outbox or forwarding job type would add a claim to every poll of every queue."""
         return queue == OUTBOX_QUEUE or not is_delivery(job_type.name)
+
+    @property
+    def throttles(self) -> Mapping[str, Throttle]:
+        """This worker's own rate limits, by the name of the job type."""
+        return {}
 
     def list_weights(self, queues: Iterable[str]) -> dict[str, int]:
         """Return the queues to show in the worker's row, with their weights."""

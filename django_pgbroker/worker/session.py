@@ -15,6 +15,7 @@ from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.failures.breakers import StoredBreaker
 from django_pgbroker.domain.names import OUTBOX_PREFIX
+from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.version import __version__
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.clocks import DatabaseClock
@@ -42,6 +43,7 @@ from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.worker.connections import WorkerConnections
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from django_pgbroker.worker.fetching.schedule import Share
+from django_pgbroker.worker.fetching.throttle import Throttle
 from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.options import WorkerOptions
 
@@ -158,6 +160,10 @@ class Session:
         self.directory.job_types = {**self.directory.job_types, **job_types}
         self.pollers = _make_pollers(options, self.directory, queue_ids, self._skipped)
         self._has_unrecorded_queues = True
+
+    def find_throttle(self, claim: ClaimedJob) -> Throttle | None:
+        throttles = self.options.throttles
+        return throttles.get(self.directory.job_types[claim.job_type_id].name) if throttles else None
 
     @property
     def has_new_missing_types(self) -> bool:
@@ -348,14 +354,21 @@ def _make_pollers(
 ) -> list[QueuePoller]:
     """Return a poller per queue and pool. Chunked job types get their own, because many claims fill one slot.
 
-    The pollers of child processes leave out the job types in ``skipped``.
+    So do throttled job types, whose polls wait for a token. The pollers of child processes leave out the job types in
+    ``skipped``.
     """
+    throttles = {
+        type_id: throttle
+        for type_id, each in directory.job_types.items()
+        if (throttle := options.throttles.get(each.name))
+    }
     types_of: dict[tuple[str, ExecutorKind, int], list[int]] = {}
     for name in queue_ids:
         for type_id, job_type in directory.job_types.items():
             if options.serves(job_type, name):
                 kind = options.kind_of(job_type, name)
-                type_ids = types_of.setdefault((name, kind, type_id if job_type.chunk else 0), [])
+                is_alone = job_type.chunk or type_id in throttles
+                type_ids = types_of.setdefault((name, kind, type_id if is_alone else 0), [])
                 if type_id not in skipped or kind is not ExecutorKind.PROCESS:
                     type_ids.append(type_id)
     if not types_of:
@@ -368,11 +381,11 @@ def _make_pollers(
             name, options.weight_of(name), queue_ids[name], settings.poll_min_seconds,
             settings.poll_max_seconds, kind=kind, job_type_ids=array_of_integers(type_ids),
             versions=array_of_integers(directory.job_types[type_id].version for type_id in type_ids),
-            retry_share=settings.retry_share_of(name), chunk=directory.chunks.get(chunked, 1),
-            is_fair=name in fair,
-            batches_sequences=bool(chunked) and directory.job_types[chunked].name.startswith(OUTBOX_PREFIX),
+            retry_share=settings.retry_share_of(name), chunk=directory.chunks.get(alone, 1),
+            is_fair=name in fair, throttle=throttles.get(alone),
+            batches_sequences=bool(alone) and directory.job_types[alone].name.startswith(OUTBOX_PREFIX),
         )
-        for (name, kind, chunked), type_ids in sorted(
+        for (name, kind, alone), type_ids in sorted(
             types_of.items(), key=lambda each: (kinds.index(each[0][1]), options.position_of(each[0][0]), each[0][2])
         )
     ]  # fmt: skip

@@ -1,5 +1,6 @@
 """The worker's main loop: collect outcomes, run a poll cycle, and hand the claimed jobs to the pools."""
 
+import threading
 import time
 from collections.abc import Callable, Container, Iterable, Sequence
 from contextlib import suppress
@@ -100,6 +101,7 @@ class Worker:
         self.claim_stats = self._state.claim_stats
         self.session: Session | None = None
         self._has_announced_drain = False
+        self._options_ended = threading.Event()
         #: The number of handlers still running when ``run`` returned. Their jobs were released.
         self.left_running = 0
         #: Whether an operator asked the worker to exit. Set when ``run`` returns.
@@ -127,6 +129,7 @@ class Worker:
         _announce(WorkerEvent.READY)
         with self._watchdog:
             try:
+                self._announce_options()
                 if on_ready:
                     on_ready()
                 while not self._is_done(session):
@@ -232,6 +235,11 @@ class Worker:
         self._on_heartbeat(running, is_draining)
         _announce(WorkerEvent.HEARTBEAT)
 
+    def _announce_options(self) -> None:
+        self._options_ended.set()
+        self._options_ended = threading.Event()
+        worker_event.send(None, event=WorkerEvent.SERVING, worker=self, until=self._options_ended)
+
     def _announce_drain(self) -> None:
         if not self._has_announced_drain:
             self._has_announced_drain = True
@@ -239,6 +247,7 @@ class Worker:
 
     def _finish(self, session: Session) -> None:
         self.health.record_iteration()
+        self._options_ended.set()
         self._announce_drain()
         timeout = 1.0 if self._outage.is_active else 5.0
         self._starts.stop()
@@ -331,6 +340,7 @@ class Worker:
         self._dispatch_claims()
         if options is not session.options:
             session.change_options(options)
+            self._announce_options()
         session.skip_missing_types()
         self._dispatcher.update_pollers()
         self._controller.pause_new_pollers()
@@ -432,6 +442,7 @@ class Worker:
         now = time.monotonic()
         settings, woken, retried = self.options.settings, set(report.woken_queues), set()
         finished = [*self._state.in_flight.end_cycle(report.acknowledged), *recorded]
+        self._dispatcher.update_throttles(report.found, finished, now)
         self._breaker_reporter.record_finished(finished, report.acknowledged.stale)
         # The server is idle until the next cycle, so most of the steps below skip plain successes.
         completed = Outcome.COMPLETED

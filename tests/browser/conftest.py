@@ -54,23 +54,25 @@ def site(django_db_setup: None) -> Iterator[str]:
             server.stop()
 
 
-@pytest.fixture
-def unfold(site: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Serve the admin under django-unfold. The theme itself needs inline styles and ``eval``."""
-    pytest.importorskip("unfold")
-    monkeypatch.setattr(policy, "POLICY", "default-src 'self' 'unsafe-inline' 'unsafe-eval' data:")
-    # The default app config would replace admin.site for the rest of the test run.
-    installed = ["unfold.apps.BasicAppConfig", *settings.INSTALLED_APPS]
-    with override_settings(INSTALLED_APPS=installed, ROOT_URLCONF="tests.browser.unfold_urls"):
-        yield
+#: The app config and the URLconf of each theme. Unfold's default config would replace admin.site for the whole run.
+THEMES = {
+    "unfold": ("unfold.apps.BasicAppConfig", "tests.browser.unfold_urls"),
+    "jazzmin": ("jazzmin", None),
+    "grappelli": ("grappelli", "tests.browser.grappelli_urls"),
+}
 
 
 @pytest.fixture(params=["django", "unfold"])
-def theme(request: pytest.FixtureRequest) -> str:
-    """Run the test once under each admin theme."""
-    if request.param == "unfold":
-        request.getfixturevalue("unfold")
-    return str(request.param)
+def theme(request: pytest.FixtureRequest, site: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+    """Run the test under two admin themes, or those that it names. Themes need inline scripts, styles and ``eval``."""
+    changes: dict[str, Any] = {}
+    if request.param in THEMES:
+        pytest.importorskip(request.param)
+        monkeypatch.setattr(policy, "POLICY", "default-src 'self' 'unsafe-inline' 'unsafe-eval' data:")
+        app, urls = THEMES[request.param]
+        changes = {"INSTALLED_APPS": [app, *settings.INSTALLED_APPS], "ROOT_URLCONF": urls or settings.ROOT_URLCONF}
+    with override_settings(**changes, JAZZMIN_SETTINGS={"use_google_fonts_cdn": False}):
+        yield request.param
 
 
 @pytest.fixture

@@ -3,14 +3,15 @@
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
-from django_pgbroker.models import Job
+from django_pgbroker.models import Execution, Job
 from tests import factories
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.browser,
     pytest.mark.django_db(transaction=True),
-    pytest.mark.usefixtures("unfold"),
+    pytest.mark.usefixtures("theme"),
+    pytest.mark.parametrize("theme", ["unfold"], indirect=True),
 ]
 
 
@@ -63,3 +64,27 @@ def test_filters_open_by_keyboard(page: Page):
     page.locator("#searchbar").press("Tab")
     page.keyboard.press("Enter")
     expect(page.locator("#changelist-filter a").first).to_be_visible()
+
+
+def test_a_text_filter_of_unfold_is_submitted(page: Page, settings, monkeypatch):
+    settings.INSTALLED_APPS = [*settings.INSTALLED_APPS, "unfold.contrib.filters"]
+    from unfold.contrib.filters.admin import TextFilter
+
+    from tests.browser.unfold_urls import site
+
+    class AttemptFilter(TextFilter):
+        title = parameter_name = "attempt"
+
+        def queryset(self, request, queryset):
+            return queryset.filter(attempt=self.value()) if self.value() else queryset
+
+    model_admin = site.get_model_admin(Execution)
+    monkeypatch.setattr(model_admin, "list_filter", [AttemptFilter])
+    monkeypatch.setattr(model_admin, "list_filter_submit", True, raising=False)
+    factories.ExecutionFactory(attempt=1)
+    factories.ExecutionFactory(attempt=2)
+    page.goto("execution/")
+    page.locator("a.filter-open-button").first.click()
+    page.locator("input[name=attempt]:visible").fill("2")
+    page.keyboard.press("Enter")
+    expect(page.locator("#result_list tbody tr")).to_have_count(1)

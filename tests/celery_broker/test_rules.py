@@ -178,6 +178,50 @@ def test_only_an_unexpected_error_is_a_dead_letter(app):
     ]
 
 
+def retry_with_error(self):
+    raise self.retry(exc=KeyError("hat"), countdown=0)
+
+
+def retry_with_own_maximum(self):
+    raise self.retry(exc=KeyError("hat"), countdown=0, max_retries=1)
+
+
+def replace_the_error(self):
+    try:
+        raise self.retry(countdown=0, max_retries=1)
+    except self.MaxRetriesExceededError:
+        raise KeyError("hat") from None
+
+
+def retry_once(self):
+    raise KeyError("hat") if self.request.retries else self.retry(countdown=0)
+
+
+def raise_at_once(self):
+    raise KeyError("hat")
+
+
+@pytest.mark.parametrize(
+    ("function", "options", "state"),
+    [
+        (retry_with_error, {}, JobState.DEAD),
+        (retry_with_error, {"max_retries": 0}, JobState.COMPLETED),
+        (retry_with_error, {"keep": "failures"}, JobState.DEAD),
+        (retry_with_own_maximum, {"max_retries": None}, JobState.DEAD),
+        (replace_the_error, {}, JobState.DEAD),
+        (retry_once, {"max_retries": 1}, JobState.DEAD),
+        (retry_once, {}, JobState.COMPLETED),
+        (raise_at_once, {"autoretry_for": (KeyError,), "retry_kwargs": {"max_retries": 1}}, JobState.DEAD),
+        (raise_at_once, {"autoretry_for": (OSError,)}, JobState.COMPLETED),
+        (raise_at_once, {"max_retries": 0}, JobState.COMPLETED),
+    ],
+)
+def test_an_expected_error_is_a_dead_letter_if_the_retries_run_out(app, function, options, state):
+    result = app.task(name="sell", bind=True, throws=(LookupError,), default_retry_delay=0, **options)(function).delay()
+    run_jobs(raise_errors=False)
+    assert (result.state, ArchivedJob.objects.get().state) == ("FAILURE", state)
+
+
 def test_connecting_needs_the_database(app, monkeypatch, tmp_path):
     connection.close()
     with monkeypatch.context() as patch, app.connection() as client:

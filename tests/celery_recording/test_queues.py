@@ -70,13 +70,14 @@ def test_the_admin_shows_the_broker_without_its_password_and_refuses_a_pause(fas
 
 
 def test_a_dead_letter_has_its_page(recorder, writer, admin_client):
-    recorder.add(failure(body='[["cat.png"], {}, {}]'))
+    recorder.add(failure(body='[["cat.png"], {}, {}]', argsrepr="('cat.png',)", retries=2))
     writer.write()
 
     url = reverse("admin:django_pgbroker_deadletter_change", args=[DeadLetter.objects.get().id])
     page = admin_client.get(url, follow=True)
 
     assert all(text in page.text for text in ("cat.png", "OSError"))
+    assert "2 retries" in admin_client.get(reverse("admin:django_pgbroker_deadletter_changelist")).text
 
 
 def test_queues_are_found_by_their_names_here(app, settings):

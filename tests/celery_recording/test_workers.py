@@ -70,6 +70,14 @@ def recorder_of(worker):
     return rows.get()
 
 
+def test_an_expected_error_is_a_dead_letter_if_the_retries_run_out(fleet):
+    fleet.start()
+    fleet.send("sell", "hat")
+    result = fleet.send("give_up")
+    wait_until(DeadLetter.objects.exists, "the failure is recorded")
+    assert DeadLetter.objects.get().id == job_of(result).id
+
+
 @pytest.mark.expects_errors("KeyError", "OSError")
 def test_two_workers_record_outcomes_and_redrive_to_the_broker(broker, site, make_fleet):
     fleet = make_fleet(broker.url)

@@ -101,6 +101,19 @@ def test_an_expected_error_completes_its_job(site):
     assert "KeyError" in job_of(result).wait(1)
 
 
+@pytest.mark.oldest
+@pytest.mark.parametrize("pool", ["prefork", "threads"])
+@pytest.mark.expects_errors("job.dead", "KeyError")
+def test_an_expected_error_is_a_dead_letter_if_the_retries_run_out(site, pool):
+    site.start(f"-P {pool} -c 1")
+    retried, automatic = site.send("give_up"), site.send("auto_give_up")
+    assert [final_state(retried), final_state(automatic)] == [JobState.DEAD] * 2
+
+    broker.redrive_jobs(job_of(retried).id, actor="test")
+    site.wait_for("give up 1", times=2)
+    assert (final_state(retried), site.records.count("give up 0")) == (JobState.DEAD, 2)
+
+
 def test_a_rate_limit_has_one_value(app, site):
     def command(task, value):
         assert app.control.rate_limit(task, value, reply=True, limit=1, timeout=60)

@@ -116,18 +116,22 @@ ALLOWED_USES = {
     "worker/pools/process/protocol.py": {"pickle"},  # over a socket between a worker and its own child
     "management/overrides.py": {"import_module"},  # a command of an app in INSTALLED_APPS
     "models/managers.py": {"compile"},  # Django's SQL compiler, not the built-in function
+    "admin/celery_tasks.py": {"compile"},  # the same
     "outbox/protocols.py": {"import_string"},  # a class of the package
     "contrib/celery/app.py": {"import_module"},  # the Celery app in CELERY_APP or next to the settings
     "contrib/celery/checks.py": {"import_module"},  # the Celery app next to the settings
     "contrib/celery/consumer/link.py": {"pickle"},  # over a socket between a Celery worker and its sidecar
+    "contrib/celery/moving/inbound.py": {"import_module"},  # a module of the package
+    "contrib/celery/moving/redis.py": {"eval"},  # Redis's command, with a script in the package's own source
+    "contrib/celery/moving/targets.py": {"import_module"},  # modules of kombu and Celery that 5.4 lacks
     "bench/worker_process.py": {"import_module"},  # a module of the package
 }
 
 
 def test_package_never_evaluates_stored_text():
-    for path in sorted(PACKAGE.rglob("*.py")):
-        allowed = ALLOWED_USES.get(str(path.relative_to(PACKAGE)), set())
-        assert set(find_unsafe_code(path.read_text())) == allowed, path
+    uses = {str(path.relative_to(PACKAGE)): set(find_unsafe_code(path.read_text())) for path in PACKAGE.rglob("*.py")}
+
+    assert {name: found for name, found in uses.items() if found} == ALLOWED_USES
 
 
 @pytest.mark.parametrize(

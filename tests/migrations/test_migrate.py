@@ -1,5 +1,6 @@
 """``migrate`` creates and drops the schema, including from several processes at once."""
 
+import re
 import time
 from io import StringIO
 from pathlib import Path
@@ -38,6 +39,31 @@ def test_migrate_goes_forwards_backwards_and_forwards_again(database: Database) 
 
     database.migrate()
     assert database.tables() == TABLES
+
+
+@pytest.mark.parametrize(("start", "verbosity"), [("0008", 1), (None, 1), (None, 0)])
+def test_migrating_to_zero_prints_what_it_deletes(database, capsys, start, verbosity):
+    database.migrate(*filter(None, [start]))
+    with database.connect() as connection:
+        connection.execute(
+            "insert into pgbroker.job (tenant_id, queue_id, job_type_id, created_at, available_at, claim_order, state,"
+            " max_attempts) select 1, 1, 1, now(), now(), now(), 0, 3 from generate_series(1, 3)"
+        )
+        connection.execute(
+            "insert into pgbroker.archived_job (id, tenant_id, queue_id, job_type_id, created_at, available_at,"
+            " finished_at, state, priority, attempt, max_attempts, deaths, interruptions, version, arguments)"
+            " select state, 1, 1, 1, now(), now(), now(), state, 0, 1, 1, 0, 0, 1, '{}'"
+            " from unnest('{10,13}'::int[]) as state"
+        )
+
+    with as_alias(database.settings()) as alias:
+        call_command("migrate", "django_pgbroker", "0008", database=alias, verbosity=verbosity)
+        assert "unfinished" not in "".join(capsys.readouterr())
+        call_command("migrate", "django_pgbroker", *filter(None, [start]), database=alias, verbosity=0)
+        call_command("migrate", "django_pgbroker", "zero", database=alias, verbosity=verbosity)
+
+    assert re.search("3 unfinished jobs.* 1 dead letter", "".join(capsys.readouterr()))
+    assert database.tables() == set()
 
 
 def test_three_concurrent_migrates_succeed(project: Project) -> None:

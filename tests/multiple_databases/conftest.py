@@ -6,11 +6,12 @@ from django.db import connection, connections
 from django_pgbroker.operations.setup.installation import prepare_database
 from django_pgbroker.runtime.notifier import close_notifier
 from tests.fixtures.database import EMPTY_BROKER, run_on_server
+from tests.maintenance.connections import rows
 from tests.worker.handlers import declare, gate
 from tests.worker.timing import tolerate_late_heartbeats
 from tests.worker.workers import QUICK, run_until_empty, start
 
-__all__ = ["declare", "gate", "run_until_empty", "start", "tolerate_late_heartbeats"]
+__all__ = ["declare", "gate", "rows", "run_until_empty", "start", "tolerate_late_heartbeats"]
 
 MAPPED = {**QUICK, "QUEUE_DATABASES": {"reports": "jobs"}}
 

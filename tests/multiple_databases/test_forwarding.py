@@ -21,6 +21,7 @@ from tests.dev_environment.clones import wait_until
 from tests.django_tasks_backend import functions
 from tests.django_tasks_backend.api import BROKER, task
 from tests.http_api import api as http
+from tests.limit_enforcement.claimers import wait_for_limited_jobs
 from tests.multiple_databases.conftest import MAPPED
 
 pytestmark = pytest.mark.oldest
@@ -212,7 +213,7 @@ def test_a_background_action_runs_in_the_database_of_its_jobs(report, forward):
     assert handle.status() is JobState.CANCELLED
 
 
-def test_a_sequence_keeps_its_order_with_and_without_transactions(declare, start, work):
+def test_a_sequence_keeps_its_order_with_and_without_transactions(declare, start, work, rows):
     seen = []
 
     @declare(queue="reports", sequence_key="{account}")
@@ -222,7 +223,9 @@ def test_a_sequence_keeps_its_order_with_and_without_transactions(declare, start
     for number in range(0, 12, 2):
         in_transaction(apply.using(priority=number), 1, number)
         apply.enqueue(1, number + 1)
-    for worker in [start("outbox", 2, until_empty=True) for _ in range(2)]:
+    workers = [start("outbox", 2, until_empty=True) for _ in range(2)]
+    wait_for_limited_jobs(rows)
+    for worker in workers:
         worker.join()
     work()
     assert seen == list(range(12))

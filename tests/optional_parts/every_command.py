@@ -11,9 +11,11 @@ from pathlib import Path
 import django
 from django.core.management import CommandError, call_command, get_commands, load_command_class
 
-#: For the commands without examples that need arguments, or would keep running.
+#: For the commands that need arguments and have no usable example, or would keep running.
 ARGUMENTS = {
     "pgbroker_bench": "--help",
+    # Its examples would take the waiting tasks of any Redis on this machine.
+    "pgbroker_move_tasks": shlex.join([f"redis+socket://{Path('missing.sock').resolve()}", "pgbroker://"]),
     "pgbroker_reaper": "--once",
     "pgbroker_run": "4711",
     "pgbroker_scheduler": "--once",

@@ -59,7 +59,7 @@ def test_on_sqlite(billing):
 def test_with_a_task_module_that_cannot_be_imported(billing):
     billing.write("billing/tasks.py", "import only_on_workers")
     # These act on what the code declares, so they stop with the project's own traceback.
-    strict = tuple(f"pgbroker_{each}" for each in ("worker ", "reaper", "reencrypt", "retention", "run"))
+    strict = tuple(f"pgbroker_{each}" for each in ("worker ", "move_tasks", "reaper", "reencrypt", "retention", "run"))
 
     results = run_all(billing, may_crash=strict)
 

@@ -22,7 +22,7 @@ from django_pgbroker.contrib.celery.attempts import Attempt
 from django_pgbroker.contrib.celery.connections import use_database
 from django_pgbroker.contrib.celery.consumer.delivery import Delivery
 from django_pgbroker.contrib.celery.consumer.link import Deliver, Terminate
-from django_pgbroker.contrib.celery.internals import list_receivers, list_task_names, without_django_fixups
+from django_pgbroker.contrib.celery.internals import list_receivers, list_task_names, to_old_name, without_django_fixups
 from django_pgbroker.contrib.celery.receivers import REPORT
 from django_pgbroker.contrib.celery.reporting import find_message
 from django_pgbroker.domain.records import ClaimedJob
@@ -33,6 +33,10 @@ from tests.celery_broker.helpers import declare, job_of
 from tests.worker_processes.processes import ManageProcess, database_of_this_run
 
 __all__ = ["app", "echo"]
+
+
+def test_settings_have_their_old_names():
+    assert list(map(to_old_name, ["worker_pool", "unknown"])) == ["CELERYD_POOL", "unknown"]
 
 
 def test_apps_are_listed_with_the_current_and_the_default_one_first(app):

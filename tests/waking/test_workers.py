@@ -13,6 +13,7 @@ from django_pgbroker.worker import worker as worker_module
 from django_pgbroker.worker.cycle import run_cycle_safely
 from django_pgbroker.worker.fetching import bounds, poller
 from django_pgbroker.worker.waking import coordinator, schedule
+from tests.limit_enforcement.claimers import wait_for_limited_jobs
 from tests.maintenance.waiting import wait_until
 
 
@@ -121,11 +122,12 @@ def test_delayed_jobs_retries_and_chains_run(declare, fleet):
 
 
 @pytest.mark.parametrize("options", [{"rate_limit": RateLimit(20, burst=1)}, {"sequence_key": "one"}], ids=str)
-def test_parked_jobs_run(declare, fleet, settings, options):
+def test_parked_jobs_run(declare, fleet, settings, rows, options):
     settings.PGBROKER = {"POLL_MAX_SECONDS": 600}  # A locked key is tried again after the minimum interval.
     work = declare("tests.work", **options)(lambda: None)
     fleet(1, 1, 1)
     work.enqueue_many([{}] * 6)
+    wait_for_limited_jobs(rows)
     finish(6)
 
 

@@ -198,6 +198,14 @@ def once(gate=None, then=None):
         time.sleep(LIMIT_SECONDS)
 
 
+@job("scenario.once_in_session", at_most_once=True)
+def once_in_session(statement):
+    """Change the session. Return its earlier process ID and role, and whether the job was prefetched."""
+    [found] = execute("select pg_backend_pid(), current_user")
+    execute(statement)
+    return found, not current_job()._claim.has_begun
+
+
 @job("scenario.once_in_memory", retry=Constant(0), at_most_once=True)
 def once_in_memory(path, then=None):
     """Record the start in a file, which is fast enough for the worker to prefetch."""

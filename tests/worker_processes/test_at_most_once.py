@@ -81,6 +81,28 @@ def test_a_crash_leaves_only_the_jobs_with_a_slot_in_doubt(  # noqa: PLR0917
     assert all("may or may not have run" in each.reason for each in ArchivedJob.objects.filter(id__in=dead))
 
 
+@pytest.mark.parametrize(
+    ("settings", "statement"),
+    [
+        (IN_CHILDREN, "set role pg_monitor"),
+        (IN_CHILDREN, "set session authorization pg_monitor"),
+        (IN_CHILDREN, "set default_transaction_read_only = on"),
+        ({}, "set role pg_monitor"),
+    ],
+)
+def test_a_handlers_session_does_not_keep_jobs_from_starting(start, tracker, settings, statement):
+    handles = [tracker.enqueue(jobs.once_in_session, statement=statement) for _ in range(200)]
+    worker = start("--child-processes=1", "--concurrency=1", settings=settings)
+    wait_until(lambda: not Job.objects.exists(), "all jobs have finished")
+
+    assert len(ids_in(JobState.COMPLETED)) == 200
+    assert not worker.has_logged("return to their queue. Error")  # A busy machine can still make a commit too slow.
+    (first, _), *later = (each.result() for each in handles)
+    assert any(was_prefetched for _, was_prefetched in later)
+    if "pg_monitor" in statement:
+        assert {tuple(session) for session, _ in later} == {(first[0], "pg_monitor")}
+
+
 @pytest.mark.expects_errors("job.dead")
 def test_job_whose_child_dies_is_dead_until_it_is_redriven(start, tracker):
     start("--child-processes", "1", settings=IN_CHILDREN)

@@ -18,6 +18,7 @@ from django_pgbroker.admin.dashboard.problems import find_problems
 from django_pgbroker.admin.databases import read_from_replica
 from django_pgbroker.admin.navigation import NAVIGATION_MEDIA, main_pages, theme_media
 from django_pgbroker.admin.queue_cells import read_queue_cells
+from django_pgbroker.admin.themes import is_theme_replaced
 from django_pgbroker.domain.actions import PAUSE_QUEUE, RESUME_QUEUE
 from django_pgbroker.domain.activity import RANGES
 from django_pgbroker.domain.formatting import describe_bytes, describe_seconds
@@ -57,6 +58,7 @@ def show_dashboard(request: HttpRequest, site: AdminSite, response: TemplateResp
         **(response.context_data or {}),
         "title": _("Dashboard"),
         "media": theme_media() + NAVIGATION_MEDIA,
+        "is_theme_replaced": is_theme_replaced(),
         "related_pages": main_pages(viewer),
         "updated_at": f"{timezone.localtime(timezone.now().astimezone()):%H:%M:%S %Z}",
         "tenants": ", ".join(active_scope.get().names) if is_limited() else "",

@@ -225,8 +225,10 @@ class ErrorGroupAdmin(ActionAdmin):
         return format_html_join(" ", "{}", found) if found else NOTHING
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
+        from django_pgbroker.admin.celery_tasks import describe_dead_letter_tries
         from django_pgbroker.operations.failures.error_groups import find_error
         from django_pgbroker.presenters.error_groups import error_group_sections
 
         history = audit_sections(request, error=obj.fingerprint)
-        return error_group_sections(find_error(obj.fingerprint)) + history
+        detail = find_error(obj.fingerprint)
+        return error_group_sections(detail, describe_dead_letter_tries(detail.dead_letters)) + history

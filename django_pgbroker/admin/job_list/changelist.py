@@ -20,6 +20,7 @@ from django.utils.translation import gettext as _
 
 from django_pgbroker.admin.access import can_view_executions
 from django_pgbroker.admin.base import ReadOnlyAdmin, Rows
+from django_pgbroker.admin.celery_tasks import TaskEnvelope
 from django_pgbroker.admin.filters import ConditionFilter
 from django_pgbroker.admin.job_list.filters import ANY_TIME, JOB_FILTERS, PERIODS, SEARCH_PERIOD
 from django_pgbroker.admin.job_list.finder import (
@@ -34,6 +35,7 @@ from django_pgbroker.admin.job_list.finder import (
 from django_pgbroker.admin.job_list.preview import ArgumentsPreview
 from django_pgbroker.admin.job_list.tabs import ALL_STATES, TAB_PARAMETERS, Count, Tab, TabCounts, list_tabs
 from django_pgbroker.admin.pagination import AFTER, BEFORE, FURTHER, FURTHER_SCALE, KeysetChangeList
+from django_pgbroker.admin.themes import describe_menu
 from django_pgbroker.domain.job_search import MAX_SEARCH_LENGTH, MAX_TERMS, parse_search
 from django_pgbroker.domain.states import FINISHED_STATES, JobState
 from django_pgbroker.domain.validation import MAX_ID
@@ -250,7 +252,10 @@ class JobChangeList(KeysetChangeList):
 
     def _with_columns(self, rows: Rows) -> Rows:
         is_live = issubclass(rows.model, Job)
-        rows = rows.prefetch_related(None).annotate(preview=from_payload(ArgumentsPreview("arguments"), is_live))
+        rows = rows.prefetch_related(None).annotate(
+            preview=from_payload(ArgumentsPreview("arguments"), is_live),
+            task_envelope=from_payload(TaskEnvelope(), is_live),
+        )
         if not is_live:
             return rows
         if can_view_executions(self.request):
@@ -313,9 +318,7 @@ class JobChangeList(KeysetChangeList):
     def menus(self) -> Iterator[dict[str, Any]]:
         for spec in self.filter_specs:
             if getattr(spec, "parameter_name", "") not in {"state", "prefetched"}:
-                choices = list(spec.choices(self))
-                selected = next((choice["display"] for choice in choices[1:] if choice["selected"]), None)
-                yield {"title": spec.title, "choices": choices, "selected": selected}
+                yield describe_menu(self, spec)
 
     def clear_query(self) -> str:
         names = [name for name in ("q", *self.get_filters_params()) if self.params.get(name)]

@@ -4,6 +4,7 @@ Celery stays the API. ``transport`` receives its messages, and ``publishing`` st
 ``job_types``. ``consumer`` hands the jobs to Celery's own worker, and ``relay`` carries its commands and events.
 In ``pgbroker_worker``, ``handler`` passes the message to Celery's tracer, and ``control`` answers from the database.
 ``brokers`` keeps queues on other brokers, and ``recording`` stores the outcomes of their tasks.
+``moving`` takes waiting tasks from another broker, and back.
 On any broker, ``attempts`` follows a task to its outcome, and ``receivers`` add what only the task's process knows.
 
 Every process that uses Celery imports this module, so it loads the others only when they are needed.
@@ -19,6 +20,7 @@ from kombu.transport import TRANSPORT_ALIASES
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.app import (
     SCHEME,
+    URL_SETTINGS,
     find_app,
     is_in_settings,
     is_pgbroker_url,
@@ -69,7 +71,7 @@ def install() -> None:
 def _load() -> None:
     if app := find_app():
         _register_tasks(app)
-    if app or is_in_settings():  # Without an app, pgbroker_worker then refuses to start.
+    if app or is_in_settings(URL_SETTINGS[:1]):  # Without an app, pgbroker_worker then refuses to start.
         worker_event.connect(_on_worker_event)
 
 

@@ -1,7 +1,8 @@
 """Find the project's Celery app, and import its tasks as a Celery worker would."""
 
 import os
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import cache
 from importlib import import_module
 from typing import Any
@@ -14,8 +15,16 @@ from django_pgbroker.domain.errors import ConfigurationError
 
 SCHEME = "pgbroker"
 
+#: The names of the broker's URL in Django's settings, with the usual namespace and without one. If no app reads the
+#: setting, only the first is an error, because earlier releases ignored the other.
+URL_SETTINGS = ("CELERY_BROKER_URL", "BROKER_URL")
+
 #: The name of the app that Celery creates if code uses it before the project's app exists.
 _FALLBACK_APP = "default"
+
+IMPORT_APP = (
+    "Import the module that creates your app in your project's __init__.py, or add it to PGBROKER['JOB_MODULES']."
+)
 
 _found: Any = None
 
@@ -43,10 +52,10 @@ def uses_pgbroker(app: Any) -> bool:
     return False
 
 
-def is_in_settings() -> bool:
+def is_in_settings(names: Sequence[str] = URL_SETTINGS) -> bool:
     """Return whether the environment or Django's settings ask for ``pgbroker://``."""
-    urls = [os.environ.get("CELERY_BROKER_URL"), getattr(settings, "CELERY_BROKER_URL", None)]
-    return is_pgbroker_url(urls[0] or urls[1])
+    urls = [os.environ.get("CELERY_BROKER_URL"), *(getattr(settings, name, None) for name in names)]
+    return is_pgbroker_url(next(filter(None, urls), None))
 
 
 def find_app() -> Any:
@@ -63,6 +72,20 @@ def use_app(app: Any) -> None:
     """Prefer the app that Celery's worker was started with to any other."""
     global _found  # noqa: PLW0603
     _found = app
+
+
+@contextmanager
+def using_any_app() -> Iterator[Any]:
+    """Treat the project's app as the one that uses ``pgbroker://``, whatever its broker URL is now."""
+    if (previous := find_app()) is None and not list_all_apps():
+        _import_app()
+    if (app := previous or next(iter(list_all_apps()), None)) is None:
+        raise ConfigurationError(f"This project has no Celery app. {IMPORT_APP}")
+    use_app(app)
+    try:
+        yield app
+    finally:
+        use_app(previous)
 
 
 def _import_app() -> None:
@@ -83,8 +106,7 @@ def get_app() -> Any:
     """Like ``find_app()``, for code that only runs if there is such an app."""
     if (app := find_app()) is None:
         raise ConfigurationError(
-            "No Celery app has the broker URL 'pgbroker://'. Import the module that creates your app in your "
-            "project's __init__.py, or add it to PGBROKER['JOB_MODULES']. For the celery program, pass `-A proj`."
+            f"No Celery app has the broker URL 'pgbroker://'. {IMPORT_APP} For the celery program, pass `-A proj`."
         )
     return app
 

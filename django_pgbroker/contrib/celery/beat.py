@@ -13,6 +13,7 @@ from celery.schedules import crontab, schedule
 from django_pgbroker import telemetry
 from django_pgbroker.contrib.celery.app import get_app
 from django_pgbroker.contrib.celery.names import make_key
+from django_pgbroker.contrib.celery.setting_names import spell
 from django_pgbroker.domain.errors import InvalidSchedule, PgbrokerError
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.failures.backoff import Exponential
@@ -74,7 +75,8 @@ def find_problems(app: Any) -> list[tuple[str, str]]:
         problems.append(
             (
                 "With PGBROKER['CELERY_BEAT'], the periodic tasks in django-celery-beat's tables don't run.",
-                f"Move them to beat_schedule and remove Celery's setting beat_scheduler, or {_KEEP_BEAT}.",
+                f"Move them to {spell(app.conf, 'beat_schedule')} and remove Celery's setting "
+                f"{spell(app.conf, 'beat_scheduler')}, or {_KEEP_BEAT}.",
             )
         )
     return problems
@@ -100,7 +102,7 @@ def _convert_entries(app: Any) -> tuple[list[DeclaredSchedule], list[tuple[str, 
     scheduler = Scheduler(app, lazy=True)
     declared, problems = [], []
     for name, fields in _list_entries(app).items():
-        place = f"Celery's beat_schedule[{name!r}]"
+        place = f"Celery's {spell(app.conf, 'beat_schedule')}[{name!r}]"
         try:
             spec = read_schedule(_convert_entry(_make_entry(scheduler, name, fields)))
         except (PgbrokerError, AttributeError, OverflowError, TypeError, ValueError) as error:

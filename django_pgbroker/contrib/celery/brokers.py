@@ -63,6 +63,11 @@ def send_directly(broker: Destination, message: TaskMessage) -> None:
 
 
 def store_in_outbox(destination: Destination, message: TaskMessage) -> None:
+    remember_until_commit(message.task_id, store_message(destination, make_payload(message)).using)
+
+
+def make_payload(message: TaskMessage) -> dict[str, Any]:
+    """Return a task in the form that the senders of the outbox publish."""
     queue = _find_queue(message.queue)
     options = ("expires", "message_ttl", "max_length", "max_length_bytes", "max_priority")
     arguments = to_rabbitmq_queue_arguments(
@@ -75,13 +80,12 @@ def store_in_outbox(destination: Destination, message: TaskMessage) -> None:
         "headers": message.headers,
         "properties": _copy_properties(message),
     }
-    payload = {
+    return {
         "task": message.task_name,
         "queue": message.queue,
         "declaration": {"durable": queue.durable, "auto_delete": queue.auto_delete, "arguments": arguments},
         "message": json.dumps(parts),  # As text, because jsonb would refuse NUL.
     }
-    remember_until_commit(message.task_id, store_message(destination, payload).using)
 
 
 def _copy_properties(message: TaskMessage) -> dict[str, Any]:

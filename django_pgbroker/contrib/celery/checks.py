@@ -24,10 +24,18 @@ from kombu.common import Broadcast
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery import beat
-from django_pgbroker.contrib.celery.app import SCHEME, is_pgbroker_url, list_all_apps, list_apps
+from django_pgbroker.contrib.celery.app import (
+    SCHEME,
+    URL_SETTINGS,
+    is_in_settings,
+    is_pgbroker_url,
+    list_all_apps,
+    list_apps,
+)
 from django_pgbroker.contrib.celery.internals import list_receivers, list_task_names
 from django_pgbroker.contrib.celery.job_types import has_own_strategy, uses_child_processes
-from django_pgbroker.contrib.celery.priorities import CHOOSE_ORDER, UNKNOWN_ORDER, read_order
+from django_pgbroker.contrib.celery.priorities import UNKNOWN_ORDER, advise_order, read_order
+from django_pgbroker.contrib.celery.setting_names import find_unread, spell
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.registry import registry
 
@@ -67,12 +75,7 @@ def check_celery() -> list[CheckMessage]:
     elif not list_all_apps():
         conf = detect_settings(force_mapping(settings), prefix="CELERY")  # A task module may create the app.
     else:
-        message = "CELERY_BROKER_URL is 'pgbroker://', but no Celery app has that broker URL."
-        hint = (
-            "Configure your app from Django's settings with namespace='CELERY'. Import its module in your project's "
-            "__init__.py, or add it to PGBROKER['JOB_MODULES']."
-        )
-        return [Error(message, hint=hint, id="django_pgbroker.E024")]
+        return [_describe_unread_url(list_all_apps()[0].conf)]
     problems = _find_unsupported(conf) + (beat.find_problems(app) if app and get_settings().celery_beat else [])
     errors = [Error(message, hint=hint, id="django_pgbroker.E024") for message, hint in problems]
     ignored = [
@@ -80,7 +83,20 @@ def check_celery() -> list[CheckMessage]:
         for subject, hint in _find_ignored(conf)
     ]
     locks = [CheckWarning(message, hint=hint, id="django_pgbroker.W026") for message, hint in _find_locks(conf)]
-    return [*errors, *ignored, *locks, *_check_priorities(conf), *_check_version()]
+    unread = [CheckWarning(message, hint=hint, id="django_pgbroker.W031") for message, hint in find_unread(conf)]
+    return [*errors, *ignored, *locks, *unread, *_check_priorities(conf), *_check_version()]
+
+
+def _describe_unread_url(conf: Any) -> CheckMessage:
+    is_error = is_in_settings(URL_SETTINGS[:1])
+    given = URL_SETTINGS[0 if is_error else 1]
+    right = spell(conf, "broker_write_url" if conf.get("broker_write_url") else "broker_url")
+    return (Error if is_error else CheckWarning)(
+        f"{given} is 'pgbroker://', but no Celery app has that broker URL. Your app uses {right} instead.",
+        hint=f"Remove {given}, and put the URL in {right}. If you meant another app, import its module in your "
+        "project's __init__.py, or add it to PGBROKER['JOB_MODULES'].",
+        id="django_pgbroker.E024" if is_error else "django_pgbroker.W031",
+    )
 
 
 def check_late_entries() -> list[CheckMessage]:
@@ -105,7 +121,7 @@ def _check_priorities(conf: Any) -> Iterator[CheckMessage]:
     is_used = any(isinstance(each, dict) and each.get("priority") for table in tables for each in table.values())
     try:
         if read_order(conf) is None and (is_used or conf.task_default_priority):
-            yield CheckWarning(UNKNOWN_ORDER, hint=CHOOSE_ORDER, id="django_pgbroker.W029")
+            yield CheckWarning(UNKNOWN_ORDER, hint=advise_order(conf), id="django_pgbroker.W029")
     except ConfigurationError as error:
         yield Error(str(error), id="django_pgbroker.E024")
 
@@ -125,10 +141,11 @@ def _check_version() -> Iterator[CheckMessage]:
 def _find_unsupported(conf: Any) -> list[tuple[str, str]]:
     found = []
     if (backend := str(conf.result_backend).partition(":")[0]) in ("rpc", SCHEME):
-        hint = "Set result_backend to Redis, or to 'django-db' with django-celery-results."
+        hint = f"Set {spell(conf, 'result_backend')} to Redis, or to 'django-db' with django-celery-results."
         found.append((f"The result backend {backend}:// doesn't work with the broker pgbroker://.", hint))
     if conf.task_protocol != 2:
-        found.append(("pgbroker:// doesn't support Celery's task protocol 1.", "Remove the setting task_protocol."))
+        hint = f"Remove the setting {spell(conf, 'task_protocol')}."
+        found.append(("pgbroker:// doesn't support Celery's task protocol 1.", hint))
     return found
 
 
@@ -145,14 +162,14 @@ def _find_ignored(conf: Any) -> Iterator[tuple[str, str]]:
             yield f"Celery's broadcast queue {queue.alias!r}", hint
     if _uses_other_brokers(conf):
         return
-    options = conf.broker_transport_options or {}
+    options, place = conf.broker_transport_options or {}, spell(conf, "broker_transport_options")
     if conf.task_queue_max_priority and "priority_order" not in options:
-        yield "Celery's setting task_queue_max_priority", CHOOSE_ORDER
+        yield f"Celery's setting {spell(conf, 'task_queue_max_priority')}", advise_order(conf)
     if "priority_steps" in options and "priority_order" not in options:
-        yield "'priority_steps' in Celery's broker_transport_options", CHOOSE_ORDER
+        yield f"'priority_steps' in Celery's {place}", advise_order(conf)
     if options.get("queue_order_strategy", "round_robin") != "round_robin":
         hint = "Give urgent queues their own worker, and remove the option."
-        yield "'queue_order_strategy' in Celery's broker_transport_options", hint
+        yield f"'queue_order_strategy' in Celery's {place}", hint
 
 
 def _find_locks(conf: Any) -> Iterator[tuple[str, str]]:
@@ -166,18 +183,18 @@ def _find_locks(conf: Any) -> Iterator[tuple[str, str]]:
         if not conf.get("singleton_lock_expiry"):
             yield (
                 f"celery-singleton {cause} forever, so later calls do nothing.",
-                f"{fix} set Celery's setting singleton_lock_expiry, or lock_expiry on each task.",
+                f"{fix} set Celery's setting {spell(conf, 'singleton_lock_expiry')}, or lock_expiry on each task.",
             )
         has_backend = conf.get("singleton_backend_url") or conf.get("singleton_backend_class")
         if not (has_backend or str(conf.result_backend).startswith("redis://")) and is_pgbroker_url(conf.broker_url):
             yield (
                 "celery-singleton stores its locks at the broker URL, which is no longer Redis.",
-                "Set Celery's setting singleton_backend_url to a Redis URL.",
+                f"Set Celery's setting {spell(conf, 'singleton_backend_url')} to a Redis URL.",
             )
     if find_spec("celery_once") and (once := conf.get("ONCE")) and not once.get("settings", {}).get("default_timeout"):
         yield (
             f"celery-once {cause}, so later calls are refused until it expires, by default after an hour.",
-            f"{fix} set 'default_timeout' in the 'settings' of Celery's setting ONCE.",
+            f"{fix} set 'default_timeout' in the 'settings' of Celery's setting {spell(conf, 'ONCE')}.",
         )
 
 
@@ -202,7 +219,7 @@ def _find_ignored_by_worker(app: Any) -> Iterator[tuple[str, str]]:
         return
     for name, hint in _WORKER_SETTINGS.items():
         if name in DEFAULTS and app.conf[name] not in (DEFAULTS[name], None):
-            yield f"Celery's setting {name}", f"{hint} {_USE_CELERY_WORKER}"
+            yield f"Celery's setting {spell(app.conf, name)}", f"{hint} {_USE_CELERY_WORKER}"
     for step in sorted(filter(_is_from_project, {*app.steps["worker"], *app.steps["consumer"]}), key=str):
         yield f"the bootstep {getattr(step, '__name__', step)}", _USE_CELERY_WORKER
 

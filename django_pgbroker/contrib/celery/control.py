@@ -99,15 +99,17 @@ def _run(command: Mapping[str, Any]) -> Answer:
     if is_broadcast and not nodes and method in _ABOUT_WAITING_TASKS:
         return Answer([], is_broadcast, _COMMANDS[method]({"": []}, **arguments)[""])
     replies = _COMMANDS[method](nodes, **arguments) if nodes or method in _REVOCATIONS else {}
-    return Answer([{name: replies[name]} for name in nodes if _is_addressed(name, command)], is_broadcast)
+    return Answer([{name: replies[name]} for name in nodes if is_addressed(name, command)], is_broadcast)
 
 
-def _is_addressed(name: str, command: Mapping[str, Any]) -> bool:
+def is_for_all_workers(command: Mapping[str, Any]) -> bool:
+    return not (command.get("destination") or (command.get("pattern") and command.get("matcher")))
+
+
+def is_addressed(name: str, command: Mapping[str, Any]) -> bool:
     if destination := command.get("destination"):
         return name in destination
-    return not (command.get("pattern") and command.get("matcher")) or match(
-        name, command["pattern"], command["matcher"]
-    )
+    return is_for_all_workers(command) or bool(match(name, command["pattern"], command["matcher"]))
 
 
 def _find_workers() -> list[Worker]:

@@ -92,7 +92,8 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
         return str(failure.retval) or None
     if failure.state == states.REJECTED:
         _reject(request, failure.retval, info)
-    if failure.state == states.FAILURE and (expected := describe_expected(task, failure.retval)):
+    retries = message.headers["retries"]
+    if failure.state == states.FAILURE and (expected := describe_expected(task, failure.retval, retries)):
         return expected
     raise failure.retval
 

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from types import SimpleNamespace
 from typing import Any
 
+from celery.app.defaults import _TO_OLD_KEY
 from celery.fixups.django import DjangoFixup
 
 from django_pgbroker.contrib.celery.app import list_all_apps
@@ -30,6 +31,11 @@ def without_django_fixups() -> Iterator[None]:
 def list_task_names(app: Any) -> set[str]:
     """Unlike ``app.tasks``, this doesn't finalize the app."""
     return set(app._tasks)
+
+
+def to_old_name(name: str) -> str:
+    """Return a setting's name from before Celery 4, which Celery still reads."""
+    return str(_TO_OLD_KEY.get(name, name))
 
 
 def list_receivers(signal: Any) -> list[Any]:

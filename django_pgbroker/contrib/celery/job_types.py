@@ -51,6 +51,7 @@ class TaskJobType(JobType):
 
     #: Celery's callers wait for a result, and a quarantine would give them none.
     can_be_quarantined = False
+    is_celery_task = True
     is_stored_by_migrate = False
     has_workers_timeout = True
     keep_example = '@shared_task(keep="failures")'

@@ -17,6 +17,7 @@ from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import make_key, queue_name, task_tag
 from django_pgbroker.contrib.celery.priorities import to_job_priority
 from django_pgbroker.contrib.celery.queues import find_job_queue, load_default_name, own_queue
+from django_pgbroker.contrib.celery.setting_names import spell
 from django_pgbroker.contrib.celery.uncommitted import remember_until_commit
 from django_pgbroker.domain.destinations import DIRECT
 from django_pgbroker.domain.internal_headers import CELERY_HEADER, STRICT_HEADER
@@ -37,13 +38,17 @@ hold_message: ContextVar[Callable[[TaskMessage], bool] | None] = ContextVar("pgb
 deferred_messages: ContextVar[list[TaskMessage] | None] = ContextVar("pgbroker_deferred_messages", default=None)
 
 
-def publish(message: TaskMessage) -> None:
-    """Send a message to its queue."""
+def check_content_type(message: TaskMessage) -> None:
     if message.content_type == _PICKLE and _PICKLE not in (prepare_accept_content(get_app().conf.accept_content) or ()):
         raise ContentDisallowed(
             f"Task {message.task_name!r} uses pickle, which workers would refuse. Use JSON, or add 'pickle' to "
-            "Celery's accept_content if you trust everyone who can write to the database."
+            f"Celery's {spell(get_app().conf, 'accept_content')} if you trust everyone who can write to the database."
         )
+
+
+def publish(message: TaskMessage) -> None:
+    """Send a message to its queue."""
+    check_content_type(message)
     # retry() and replace() publish and then raise, which would roll their messages back inside atomic().
     must_outlast_task = _continues_current_task(message)
     if must_outlast_task and (hold := hold_message.get()) and hold(message):

@@ -1,6 +1,5 @@
 """Find the job queue for one of Celery's queues. ``runtime.default_queue`` has the rule."""
 
-import json
 from collections.abc import Iterable
 from typing import Any
 
@@ -8,14 +7,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.app import get_app, read_setting
 from django_pgbroker.contrib.celery.names import queue_name
-from django_pgbroker.domain.internal_headers import CELERY_HEADER
-from django_pgbroker.domain.states import JobState
-from django_pgbroker.lazy import lazy_function
-from django_pgbroker.models import Job
 from django_pgbroker.runtime import default_queue
-from django_pgbroker.tenancy import all_tenants
-
-_move_jobs = lazy_function("django_pgbroker.operations.actions.jobs.move_jobs")
 
 
 def own_queue(app: Any = None) -> str:
@@ -45,21 +37,15 @@ def log_renamed_queue(celery_queue: str) -> None:
         telemetry.warning("celery.default_queue_taken", message)
 
 
-def collect_tasks(celery_queues: Iterable[str]) -> bool:
-    """Fetch the tasks whose sender didn't know the default queue's name, as in 0.4.0. Return whether more may come."""
-    settings, expects_more = get_settings(), False
+def find_moves(celery_queues: Iterable[str]) -> dict[tuple[str, str], str]:
+    """Return where tasks belong whose sender didn't know the default queue's name, as in 0.4.0.
+
+    Each key is the job queue that such a sender chose, and the name of Celery's queue.
+    """
+    settings, moves = get_settings(), dict[tuple[str, str], str]()
+    routed = {*settings.routes.values(), *(each.queue for each in settings.tenants.values())} - {settings.default_queue}
     for name in celery_queues:
         target, own = find_job_queue(name), queue_name(name)
-        sources = {own, settings.default_queue if own == own_queue() else own} - {target}
-        expects_more = expects_more or settings.default_queue in sources
-        jobs = Job.objects.using(settings.database_of(target)).filter(
-            queue__name__in=sources - (set(settings.routes.values()) - {settings.default_queue}),
-            state__in=(JobState.PENDING, JobState.SCHEDULED, JobState.PARKED),
-            payload__headers__contains={CELERY_HEADER: 1},
-            payload__arguments__envelope__startswith=f'{{"queue":{json.dumps(name)},',
-        )
-        with all_tenants():
-            while ids := list(jobs.order_by().values_list("pk", flat=True)[:1000]):
-                if not _move_jobs(ids, target, actor="celery", using=jobs.db).changed:
-                    return True
-    return expects_more
+        sources = {own, settings.default_queue if own == own_queue() else own} - {target} - routed
+        moves |= {(source, name): target for source in sources}
+    return moves

@@ -137,7 +137,7 @@ def _leave(task: Any, retval: Any = None, **_: Any) -> None:
 def _report_failure(sender: Any, exception: BaseException, einfo: Any = None, **_: Any) -> None:
     if einfo is not None and _find_running(sender.request):
         error = sys.exception() or exception  # Celery passes a substitute for an exception that it can't pickle.
-        expected = describe_expected(sender, error)
+        expected = describe_expected(sender, error, sender.request.retries)
         vars(einfo)[REPORT] = Finished.of(result=expected) if expected else describe_failure(error)
 
 

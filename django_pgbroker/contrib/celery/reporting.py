@@ -6,12 +6,13 @@ Celery's ``Request`` then stores the state, calls errbacks, updates a chord and 
 import json
 from collections import deque
 from contextlib import suppress
+from traceback import walk_tb
 from typing import Any
 
 from billiard.einfo import ExceptionInfo
 from celery import signals, states
-from celery.app.task import Context
-from celery.exceptions import WorkerLostError
+from celery.app.task import Context, Task
+from celery.exceptions import Retry, WorkerLostError
 from django.db import Error
 
 from django_pgbroker.conf import get_settings
@@ -55,9 +56,24 @@ def read_context(request: Any) -> dict[str, Any]:
     return {**request.request_dict, "is_eager": False, **(request.message.payload[2] or {})}
 
 
-def describe_expected(task: Any, error: BaseException) -> str | None:
-    """Return the job's result if the task's ``throws`` lists this error. Such a job completes."""
-    return f"Raised expected {quote_error(error)}" if task.throws and isinstance(error, task.throws) else None
+def describe_expected(task: Any, error: BaseException, retries: int) -> str | None:
+    """Return the job's result if it completes: the task's ``throws`` lists this error, and it hasn't given up."""
+    if not (task.throws and isinstance(error, task.throws)):
+        return None
+    has_given_up = retries and (retries == task.max_retries or _is_from_retry(error))
+    return None if has_given_up else f"Raised expected {quote_error(error)}"
+
+
+def _is_from_retry(error: BaseException | None) -> bool:
+    """Return whether ``retry()`` has raised this error, or one that it replaced. A call can set its own maximum."""
+    seen = set()
+    while error is not None and id(error) not in seen:
+        seen.add(id(error))
+        codes = [frame.f_code for frame, _ in walk_tb(error.__traceback__)]
+        if Task.retry.__code__ in codes and not isinstance(error, Retry):
+            return True
+        error = error.__context__
+    return False
 
 
 def report_revoked(request: Any, reason: str = "revoked", *, terminated: bool = False, expired: bool = False) -> None:

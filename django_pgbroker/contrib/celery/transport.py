@@ -20,6 +20,7 @@ from django_pgbroker.contrib.celery.brokers import forward_command
 from django_pgbroker.contrib.celery.connections import ConnectFailed, check_connection
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.publishing import publish
+from django_pgbroker.contrib.celery.setting_names import spell
 from django_pgbroker.domain.version import __version__
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.store import celery_messages
@@ -27,9 +28,14 @@ from django_pgbroker.store import celery_messages
 _run_command = lazy_function("django_pgbroker.contrib.celery.control.run_command")
 _purge = lazy_function("django_pgbroker.contrib.celery.control.purge")
 _count_waiting = lazy_function("django_pgbroker.contrib.celery.control.count_waiting")
+_may_have_monitor = lazy_function("django_pgbroker.contrib.celery.monitors.may_have_monitor")
+_wait_for_senders = lazy_function("django_pgbroker.contrib.celery.monitors.wait_for_senders")
 _get_relay = lazy_function("django_pgbroker.contrib.celery.relay.get_relay")
 
-_ONLY_WORKERS = "Only workers can read tasks from pgbroker://. Run `celery worker` or `manage.py pgbroker_worker`."
+_ONLY_WORKERS = (
+    "Only workers can read tasks from pgbroker://. Run `celery worker` or `manage.py pgbroker_worker`. To move tasks "
+    "to another broker, run `manage.py pgbroker_move_tasks pgbroker:// URL`."
+)
 
 _WILDCARDS = {"*": "[^.]+", "#": ".*"}
 
@@ -89,7 +95,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             for queue in self._find_queues(exchange, routing_key) if exchange else [routing_key]:
                 publish(_read_task(queue, message))
         elif _is_reply(exchange) or exchange == _event_exchange():
-            if not get_settings().inline:
+            if not get_settings().inline and (Transport.worker or _is_reply(exchange) or _may_have_monitor()):
                 posted = celery_messages.Broadcast(exchange, routing_key, self._serialize(message))
                 (Transport.worker or _get_relay()).post(posted)
         elif exchange.endswith(".pidbox"):
@@ -109,7 +115,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         if not names:
             raise LookupError(
                 f"No queue is bound to the exchange {exchange!r} with the routing key {routing_key!r}. Add one to "
-                "Celery's task_queues."
+                f"Celery's {spell(get_app().conf, 'task_queues')}."
             )
         return names
 
@@ -172,6 +178,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             subscription = celery_messages.Subscription(queue, _event_exchange(), "|".join(map(_to_pattern, keys)))
             receive = partial(self._receive, callback)
             _get_relay().subscribe(subscription, lambda _, text: transport.events.put(partial(receive, text)))
+            _wait_for_senders()
         elif not (worker and worker.owns(transport)):
             raise NotImplementedError(_ONLY_WORKERS)
         elif not _is_broadcast(queue):

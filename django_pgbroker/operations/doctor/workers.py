@@ -1,5 +1,6 @@
 """Check the workers, and look for queues, job types and maintenance tasks that no worker serves."""
 
+import sys
 from collections.abc import Collection
 from contextlib import suppress
 
@@ -21,7 +22,7 @@ from django_pgbroker.operations.queries.overview import (
 )
 from django_pgbroker.registry import registry
 from django_pgbroker.store.doctor import count_pending_versions
-from django_pgbroker.store.unknown_types import find_undeclared_types, find_unserved_types
+from django_pgbroker.store.unknown_types import count_undeclared_tasks, find_undeclared_types, find_unserved_types
 from django_pgbroker.store.workers import find_pending_types
 
 #: Smaller clock differences can be caused by network latency.
@@ -29,6 +30,10 @@ _SKEW_WARNING_SECONDS = 2.0
 _SKEW_ALARM_SECONDS = 60.0
 #: The maximum number of queues to search for pending jobs. Each takes one query.
 _MAX_SEARCHED = 100
+
+_MOVE_TASKS = (
+    "If Celery now uses another broker, move its tasks there with `manage.py pgbroker_move_tasks pgbroker:// URL`."
+)
 
 
 def check_workers(context: CheckContext) -> Finding:
@@ -100,15 +105,23 @@ def check_maintenance(context: CheckContext) -> Finding:
 def check_unknown_types(context: CheckContext) -> Finding:
     """Check for waiting jobs of a type that no live worker handles."""
     unknown = read_overview(context.database).unknown_types
+    uses_celery = any(each.is_celery_task for each in registry.all())
+    tasks = [] if uses_celery else count_undeclared_tasks(open_caller_gateway(context.database), registry.names())
     figures = {each.name: each.waiting for each in unknown}
-    if not unknown:
+    figures |= {name: count for name, count, has_worker in tasks if not has_worker}
+    if not figures and tasks and sys.modules.get("celery"):  # Their worker may be stopping, or just have been killed.
+        names, counts, _ = zip(*tasks, strict=True)
+        unfinished = counted(sum(counts), "Celery task is", "Celery tasks are")
+        summary = f"This project doesn't use pgbroker://, but {unfinished} unfinished: {', '.join(names)}."
+        return Finding(Level.NOTICE, summary, _MOVE_TASKS, figures)
+    if not figures:
         return Finding(Level.OK, "No waiting jobs have an unknown type.", figures=figures)
     return Finding(
         Level.WARNING,
         f"{counted(sum(figures.values()), 'waiting job has a type', 'waiting jobs have types')} that no live worker "
         f"handles: {', '.join(sorted(figures))}.",
         "Start a worker that registers these job types and doesn't exclude them with --types or --exclude-types. If "
-        "you renamed a job type, add the old name to `aliases` in @job.",
+        "you renamed a job type, add the old name to `aliases` in @job." + (f" {_MOVE_TASKS}" if tasks else ""),
         figures,
     )
 

@@ -13,6 +13,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
 from django_pgbroker.domain.queue_settings import IDS_PER_DATABASE, id_range_of
+from django_pgbroker.domain.schema_locks import LOCK_TIMEOUT
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.models import DeadLetter, Job, Schedule
 from django_pgbroker.operations.databases import is_same_database, open_caller_gateway
@@ -51,6 +52,17 @@ def has_stored_work(alias: str) -> bool:
             return any(model.objects.using(alias).exists() for model in (Job, DeadLetter, Schedule))
     except DatabaseError:
         return False
+
+
+def count_unfinished_work(alias: str) -> tuple[int, int] | None:
+    """Return the numbers of unfinished jobs and dead letters, or ``None`` if they can't be read. Any schema will do."""
+    try:
+        with all_tenants(), transaction.atomic(alias):
+            CallerGateway(alias).run_sql(LOCK_TIMEOUT)
+            CallerGateway(alias).run_sql("set local pgbroker.tenants = '*'")  # In case TENANCY is off.
+            return Job.objects.using(alias).count(), DeadLetter.objects.using(alias).count()
+    except DatabaseError:
+        return None
 
 
 def require_installed(alias: str) -> None:

@@ -25,10 +25,14 @@ _TOO_LARGE = re.compile(r"message size \d+ is larger than \D*(\d+)")
 
 
 class RabbitSender(Sender):
+    def open_client(self) -> Any:
+        """Return an open kombu connection."""
+        options = {name: value for name, value in self.destination.options.items() if name != "ssl"}
+        return open_connection(self.destination, options, self._tls_options())
+
     def open(self) -> None:
         destination = self.destination
-        options = {name: value for name, value in destination.options.items() if name != "ssl"}
-        self._connection = open_connection(destination, options, self._tls_options()).connection
+        self._connection = self.open_client().connection
         # Unlike close(), collect() doesn't wait for a reply, which a blocked broker never sends.
         self.cleanup.callback(self._connection.collect)
         self._connection.sock.settimeout(destination.timeout)

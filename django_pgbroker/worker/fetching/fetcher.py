@@ -12,6 +12,7 @@ from collections.abc import Iterable, Sequence
 from django_pgbroker.domain.attempt_results import release
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
+from django_pgbroker.domain.states import Outcome
 from django_pgbroker.worker.claims import InFlightJobs, release_waiting
 from django_pgbroker.worker.cycle import PollResult
 from django_pgbroker.worker.fetching.poller import Batch, Poll, QueuePoller
@@ -183,6 +184,9 @@ class Fetcher:
 
     def _share(self, room: int, free: int, now: float) -> list[Poll]:
         due = [poller for poller in self.open_pollers if poller.needs_claim(now)]
+        if len(due) > 1 and any(poller.throttle for poller in due):  # Two queues must not claim for the same token.
+            chosen = {poller.throttle: poller for poller in random.sample(due, len(due))}
+            due = [poller for poller in due if not poller.throttle or chosen[poller.throttle] is poller]
         shares = share_by_weight(room, [poller.weight for poller in due])
         polls = []
         for poller, share in zip(due, shares, strict=True):
@@ -377,8 +381,21 @@ class Dispatcher:
             }
         feeder.give(claims)
 
+    def update_throttles(
+        self, found: Sequence[PollResult], finished: Sequence[tuple[AttemptResult, ClaimedJob]], now: float
+    ) -> None:
+        """Call this after each poll cycle, so that the next one sees which tokens are left."""
+        for result, claim in finished if self._session.options.throttles else ():
+            if throttle := self._session.find_throttle(claim):
+                throttle.settle(claim, has_started=result.outcome is not Outcome.RELEASED)
+        for each in found:
+            if throttle := each.poll.poller.throttle:
+                throttle.pay(each.claims, now)
+
     def may_begin(self, claim: ClaimedJob) -> bool:
         """Return whether a job is on time for its rate limit. Called from the pools' threads."""
+        if (throttle := self._session.find_throttle(claim)) and not throttle.is_paid(claim):
+            return False
         start_by = self._start_by.get(claim.lease_token)
         return start_by is None or time.monotonic() <= start_by
 

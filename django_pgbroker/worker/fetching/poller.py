@@ -18,6 +18,7 @@ from django_pgbroker.worker.fetching.bounds import ClaimBounds, Reach, Start
 from django_pgbroker.worker.fetching.limit_mode import LimitMode
 from django_pgbroker.worker.fetching.schedule import PollSchedule, Share
 from django_pgbroker.worker.fetching.shortcuts import LOOKAHEAD_SECONDS, SUCCESSOR_SECONDS, Shortcut, Shortcuts
+from django_pgbroker.worker.fetching.throttle import Throttle
 
 #: Scheduled jobs are promoted at least this often.
 _PROMOTE_SECONDS = 1.0
@@ -147,7 +148,8 @@ class QueuePoller:
 
     ``job_type_ids`` and their ``versions`` are PostgreSQL array literals. ``retry_share`` limits the share of retries
     in a promotion while new jobs wait. ``chunk`` is the number of jobs per handler call. With
-    ``batches_sequences``, the handler can take consecutive jobs of a sequence in one call.
+    ``batches_sequences``, the handler can take consecutive jobs of a sequence in one call. With a ``throttle``, a
+    poll waits for a token, and claims one job for each.
     """
 
     name: str
@@ -163,6 +165,7 @@ class QueuePoller:
     chunk: int = 1
     is_fair: InitVar[bool] = False
     batches_sequences: bool = False
+    throttle: Throttle | None = None
 
     def __post_init__(self, poll_min_seconds: float, poll_max_seconds: float, is_fair: bool) -> None:
         self.schedule = PollSchedule(poll_min_seconds, poll_max_seconds)
@@ -179,7 +182,7 @@ class QueuePoller:
 
     @property
     def next_poll_at(self) -> float:
-        return self.schedule.next_poll_at
+        return max(self.schedule.next_poll_at, self.throttle.ready_at if self.throttle else -math.inf)
 
     def wake(self, now: float, *, is_notified: bool = False) -> None:
         self.schedule.wake(now, is_notified=is_notified)
@@ -196,6 +199,8 @@ class QueuePoller:
 
     def needs_check(self, now: float, *, may_be_early: bool = False) -> bool:
         """Return whether the next poll is a check. If the head is slow, a bounded claim replaces it."""
+        if self.throttle and now < self.throttle.ready_at:
+            return False
         is_due = self.schedule.needs_check(now, may_be_early=may_be_early)
         return is_due and not (self.bounds.is_slow or self._can_skip_check(now))
 
@@ -212,6 +217,8 @@ class QueuePoller:
 
     def poll(self, room: int, now: float, begin: int | None = None) -> Poll:
         """Return a claim for up to ``room`` handler calls, of which ``begin`` (by default all) have a free slot."""
+        if self.throttle:
+            room = min(room, max(self.throttle.count_tokens(now), 1))
         promotions, admits = self._promotions, self.limits.admits(now)
         skips_check = self._can_skip_check(now) and begin != 0
         is_woken = self.schedule.is_woken

@@ -97,6 +97,7 @@ def make_pools(
                     add_log_line=state.logs.add,
                     list_muted=state.breakers.list_muted,
                     on_missing=record_missing,
+                    record_start=starts.record_for_child,
                 )
         return ThreadPool(capacity, execute, deliver, execute_chunk, session.directory.chunks)
 

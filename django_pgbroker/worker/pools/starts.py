@@ -92,6 +92,13 @@ class StartRecorder:
             return []
         return self._list_startable(claims, future)
 
+    def record_for_child(
+        self, claim: ClaimedJob, successes: Sequence[tuple[int, int]], reply: Callable[[bool], None]
+    ) -> None:
+        """Like ``record()``, but pass on from another thread whether the job may start. Successes are ID and token."""
+        self._successes.extend(successes)
+        self._submit([claim]).add_done_callback(lambda done: reply(bool(self._list_startable([claim], done))))
+
     def finish(self, result: AttemptResult, began: float) -> AttemptResult:
         """Remember a success until the next start. Otherwise a crash before its poll cycle would make a dead letter.
 

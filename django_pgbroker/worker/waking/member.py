@@ -20,6 +20,8 @@ def find_group(poller: QueuePoller) -> Group:
     job_types = zip(poller.job_type_ids.strip("{}").split(","), poller.versions.strip("{}").split(","), strict=False)
     pool = _POOLS.index(poller.kind)
     checksum = blake2b(repr((poller.queue_id, pool, sorted(job_types))).encode(), digest_size=7)
+    if poller.throttle:  # Others can't rely on this poller to respond, so it gets a group of its own.
+        checksum.update(str(poller.throttle.id).encode())
     return Group(int.from_bytes(checksum.digest()), poller.name, pool)
 
 

@@ -10,13 +10,14 @@ from contextlib import suppress
 from pathlib import Path
 
 import billiard
-from celery import Task, signals
+from celery import Task, bootsteps, signals
 from celery.exceptions import Ignore, Reject, SoftTimeLimitExceeded
 from celery.worker import state as worker_state
 from celery.worker.control import control_command
 from celery.worker.request import Request
 from django.conf import settings
 from django.db import connection, transaction
+from kombu.utils.limits import TokenBucket
 
 from django_pgbroker import current_tenant
 from tests.celery_worker.site.app import app
@@ -206,6 +207,59 @@ def spawn():
 @app.task(name="limited", rate_limit="1/h")
 def limited():
     return "ran"
+
+
+@app.task(name="mark", bind=True, ignore_result=True)
+def mark(self):
+    record(f"mark {self.request.hostname}")
+
+
+def limit_marks(consumer, value="1/h"):
+    mark.rate_limit = value
+    if consumer:
+        consumer.reset_rate_limits()
+
+
+class LimitWhenCreated(bootsteps.Step):
+    def __init__(self, parent, **options):
+        limit_marks(None)
+
+
+class LimitWhenStarted(bootsteps.StartStopStep):
+    def start(self, consumer):
+        limit_marks(consumer)
+
+
+class ReplaceBucket(bootsteps.StartStopStep):
+    def start(self, consumer):
+        consumer.task_buckets["mark"] = TokenBucket(1 / 3600)
+
+
+match getattr(settings, "CELERY_LIMITS_ITSELF", None):
+    case "worker_ready":
+        signals.worker_ready.connect(lambda sender, **_: limit_marks(sender), weak=False)
+    case "created":
+        app.steps["worker"].add(LimitWhenCreated)
+    case "started":
+        app.steps["consumer"].add(LimitWhenStarted)
+    case "bucket":
+        app.steps["consumer"].add(ReplaceBucket)
+
+
+@app.task(name="limit_marks")
+def limit_marks_from_a_thread(value):
+    limit_marks(None, value)
+
+
+@app.task(name="give_up", bind=True, throws=(LookupError,), max_retries=1)
+def give_up(self):
+    record(f"give up {self.request.retries}")
+    raise self.retry(exc=KeyError("hat"), countdown=0)
+
+
+@app.task(name="auto_give_up", throws=(LookupError,), autoretry_for=(KeyError,), default_retry_delay=0, keep="failures")
+def auto_give_up():
+    raise KeyError("hat")
 
 
 class Batches(Task):

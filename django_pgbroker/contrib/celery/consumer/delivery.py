@@ -29,7 +29,7 @@ class Delivery:
 
     def __init__(self, link: Link, task: Deliver, on_finish: Callable[["Delivery", Finished], None]) -> None:
         self.link = link
-        self.claim, self._task, _ = task
+        self.claim, self._task, *_ = task
         self.tag = f"{self.claim.id}.{self.claim.lease_token}"
         self.request: Any = None
         self._attempt: Attempt | None = None

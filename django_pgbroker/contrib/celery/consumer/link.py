@@ -5,6 +5,7 @@ import socket
 import struct
 import threading
 from collections import deque
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple, Self
 
@@ -101,11 +102,19 @@ class Link:
 # ------------------------------------------------------------------------------------------------ from the main process
 
 
+class OwnLimit(NamedTuple):
+    """A rate limit for one worker."""
+
+    per_second: float
+    burst: float = 1
+
+
 class Consuming(NamedTuple):
     """The worker's queues, and for each task, whether it may run again after a crash, its rate limit and ``keep``."""
 
     queues: frozenset[str]
     tasks: dict[str, tuple[bool, Any, str]]
+    own_limits: Mapping[str, OwnLimit] = {}
 
 
 class RateLimitChanged(NamedTuple):
@@ -157,11 +166,12 @@ class Ready(NamedTuple):
 
 
 class Deliver(NamedTuple):
-    """A task to run now. ``claim`` has no arguments."""
+    """A task to run now. ``claim`` has no arguments. ``own_limit`` is the one that the sidecar has applied."""
 
     claim: ClaimedJob
     message: TaskMessage
     is_revoked: bool
+    own_limit: OwnLimit | None = None
 
 
 class Offer(NamedTuple):

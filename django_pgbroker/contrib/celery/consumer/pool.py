@@ -25,10 +25,12 @@ from django_pgbroker.contrib.celery.consumer.link import (
     Link,
     Offer,
     OfferResult,
+    OwnLimit,
     Ready,
     Resize,
     Terminate,
 )
+from django_pgbroker.contrib.celery.names import job_type_name
 from django_pgbroker.contrib.celery.reporting import already_reported
 from django_pgbroker.contrib.celery.retries import make_cursor, read_attempt
 from django_pgbroker.contrib.celery.revocations import is_revoked
@@ -95,6 +97,7 @@ class CeleryPool:
         self._link = link
         self._waker, self._wakeups = Link.pair()
         link.setblocking(False)
+        self._session = session
         self._options = session.options
         self._directory = session.directory
         self._state = state
@@ -229,7 +232,8 @@ class CeleryPool:
             self._finish(Finished(result, is_reported=False))
 
     def _check(self) -> None:
-        if self._delivered and time.monotonic() >= self._compare_at:
+        # The worker also looks for changes to its own rate limits then.
+        if (self._delivered or self._session.options.throttles) and time.monotonic() >= self._compare_at:
             self._compare_at = time.monotonic() + _COMPARE_SECONDS
             self._send_check()
         for token in list(self._running):
@@ -347,7 +351,9 @@ class CeleryPool:
                 message = read_attempt(claim, arguments, lambda: self._read_cursor(claim))
                 with Scoped(scope_of_job(claim.tenant_name)):
                     revoked = is_revoked(message, claim, self._borrow)
-                return Deliver(claim._replace(arguments=None, headers=None), message, revoked)
+                throttle = self._session.options.throttles.get(job_type_name(message.task_name))
+                own_limit = OwnLimit(*throttle.limit) if throttle else None
+                return Deliver(claim._replace(arguments=None, headers=None), message, revoked, own_limit)
             except (psycopg.Error, BrokerUnavailable):
                 raise
             except Exception as error:

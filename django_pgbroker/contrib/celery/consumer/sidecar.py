@@ -6,9 +6,9 @@ It is a fork of that worker, so it has the project's settings, logging and job t
 import sys
 import threading
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from queue import SimpleQueue
 from typing import Any, ClassVar
@@ -25,6 +25,7 @@ from django_pgbroker.contrib.celery.consumer.link import (
     Consuming,
     Draining,
     Link,
+    OwnLimit,
     RateLimitChanged,
     Ready,
     Stopped,
@@ -36,7 +37,9 @@ from django_pgbroker.contrib.celery.job_types import (
     read_rate,
     register_remote_task,
 )
-from django_pgbroker.contrib.celery.queues import collect_tasks, find_job_queue, log_renamed_queue
+from django_pgbroker.contrib.celery.names import job_type_name
+from django_pgbroker.contrib.celery.old_tasks import watch_old_tasks
+from django_pgbroker.contrib.celery.queues import find_job_queue, find_moves, log_renamed_queue
 from django_pgbroker.contrib.celery.relay import get_relay
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.executor_kinds import ExecutorKind
@@ -45,12 +48,14 @@ from django_pgbroker.domain.names import OUTBOX_QUEUE, find_route, is_built_in, 
 from django_pgbroker.models import Worker as WorkerRow
 from django_pgbroker.operations.limits.actions import reset_limit, set_limit
 from django_pgbroker.registry import JobType, registry
+from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
 from django_pgbroker.runtime.listener import worker_connections
 from django_pgbroker.runtime.notifier import flush_notifications
 from django_pgbroker.runtime.stopping import exit_after
 from django_pgbroker.service.assembly import WorkerService
 from django_pgbroker.store.celery_messages import Subscription
 from django_pgbroker.tenancy import all_tenants
+from django_pgbroker.worker.fetching.throttle import Throttle
 from django_pgbroker.worker.options import MAX_SLOTS, QueueShare, WorkerOptions
 from django_pgbroker.worker.worker import Worker
 
@@ -60,8 +65,6 @@ _THREADS = 4
 #: How long the process may take to exit once it has given up its jobs.
 _EXIT_SECONDS = 10.0
 
-_COLLECT_SECONDS = 60
-
 
 @dataclass(frozen=True)
 class SidecarOptions(WorkerOptions):
@@ -69,8 +72,14 @@ class SidecarOptions(WorkerOptions):
 
     is_celery: ClassVar[bool] = True
 
+    celery_queues: frozenset[str] = frozenset()
     task_queues: frozenset[str] = frozenset()
     task_types: frozenset[str] = frozenset()
+    task_throttles: Mapping[str, Throttle] = field(default_factory=dict)
+
+    @property
+    def throttles(self) -> Mapping[str, Throttle]:
+        return self.task_throttles
 
     @property
     def kinds(self) -> list[ExecutorKind]:
@@ -117,6 +126,7 @@ def make_options(
         name=node,
         # Celery decides how long a shutdown waits for tasks.
         settings=replace(settings, drain_seconds=MAX_TIMEOUT_SECONDS),
+        celery_queues=consuming.queues,
         task_queues=task_queues,
         task_types=frozenset(register_remote_task(name, *each).name for name, each in consuming.tasks.items()),
     )
@@ -134,9 +144,13 @@ class Sidecar:
         self._statuses: SimpleQueue[int] = SimpleQueue()
         self._has_worker_exited = threading.Event()
         self._queues: frozenset[str] = frozenset()
+        self._has_served: set[Worker] = set()
+        #: By task name and limit, so that a limit keeps its tokens while it doesn't change.
+        self._throttles: dict[tuple[str, OwnLimit], Throttle] = {}
 
     def run(self) -> None:
         """The main function of the process. Its exit status is 0 if it stopped on request and lost no job."""
+        worker_event.connect(self._on_worker_event)
         for alias, link in zip(get_settings().databases, self._links, strict=True):
             options = make_options(self._node, alias, Consuming(frozenset(), {}))
             self._workers[alias] = Worker(options, make_process_pool=partial(CeleryPool, link))
@@ -162,6 +176,13 @@ class Sidecar:
             for other in self._workers.values():
                 (other.stopping.request_abort if status else other.stopping.request_drain)()
             self._statuses.put(status)
+
+    def _on_worker_event(self, *, event: WorkerEvent, **more: Any) -> None:
+        if event is WorkerEvent.SERVING and (options := more["worker"].session.options).task_queues:
+            worker = more["worker"]
+            moves = {key: to for key, to in find_moves(options.celery_queues).items() if to in options.task_queues}
+            watch_old_tasks(worker, moves, more["until"], should_wait=worker not in self._has_served)
+            self._has_served.add(worker)
 
     def _subscribe(self) -> None:
         """Receive control commands, as soon as the worker has its connections."""
@@ -201,10 +222,15 @@ class Sidecar:
     def _handle(self, message: Any) -> None:
         match message:
             case Consuming():
+                self._throttles = {
+                    each: self._throttles.get(each) or Throttle(*each[1]) for each in message.own_limits.items()
+                }
+                throttles = {job_type_name(name): each for (name, _), each in self._throttles.items()}
                 for alias, worker in self._workers.items():
-                    worker.change_options(make_options(self._node, alias, message))
+                    worker.change_options(replace(make_options(self._node, alias, message), task_throttles=throttles))
                 added, self._queues = message.queues - self._queues, self._queues | message.queues
-                _start_thread(_watch_queues, added)
+                for name in added:
+                    log_renamed_queue(name)
             case RateLimitChanged():
                 _store_rate_limit(*message)
             case Draining():
@@ -216,20 +242,6 @@ class Sidecar:
 
 def _start_thread(function: Any, *args: object) -> None:
     threading.Thread(target=function, args=args, name="pgbroker-sidecar", daemon=True).start()
-
-
-def _watch_queues(celery_queues: frozenset[str]) -> None:
-    for name in celery_queues:
-        log_renamed_queue(name)
-    while True:
-        try:
-            if not collect_tasks(celery_queues):
-                return
-        except (Error, PgbrokerError) as error:
-            telemetry.warning("celery.delivery_failed", f"Could not look for tasks in other queues. Retrying. {error}")
-        finally:
-            connections.close_all()
-        time.sleep(_COLLECT_SECONDS)
 
 
 def _store_rate_limit(task_name: str, value: Any) -> None:

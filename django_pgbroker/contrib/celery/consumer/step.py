@@ -29,6 +29,7 @@ from django_pgbroker.contrib.celery.consumer import link as messages
 from django_pgbroker.contrib.celery.consumer.delivery import Delivery
 from django_pgbroker.contrib.celery.consumer.forking import fork
 from django_pgbroker.contrib.celery.consumer.link import Link
+from django_pgbroker.contrib.celery.consumer.rate_limits import RateLimits
 from django_pgbroker.contrib.celery.consumer.sidecar import Sidecar
 from django_pgbroker.contrib.celery.internals import count_slots
 from django_pgbroker.contrib.celery.job_types import list_options
@@ -58,6 +59,7 @@ type Callback = Callable[[Any], object]
 
 
 def add_step(worker: Any) -> None:
+    worker.pgbroker_rate_limits = RateLimits(worker)  # Before any bootstep can change them.
     worker.app.steps["worker"].add(JobConsumer)
 
 
@@ -89,8 +91,6 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         self._offers: deque[tuple[Link, messages.Offer]] = deque()
         #: The tags of the tasks that wait inside Celery without taking a slot, as for a batch.
         self._waiting: set[str] = set()
-        #: Each task's rate limit, as the sidecar knows it.
-        self._rate_limits: dict[str, Any] = {}
         self._links: list[Link] = []
         self._consuming: messages.Consuming | None = None
         self._capacity = 0
@@ -123,13 +123,14 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         signals.task_received.connect(self._follow)
         signals.task_revoked.connect(self._on_revoked)
         self.control_queue = worker.app.control.mailbox.get_queue(worker.hostname).name
-        self._rate_limits = {name: task.rate_limit for name, task in worker.app.tasks.items()}
+        self._rate_limits: RateLimits = worker.pgbroker_rate_limits
         worker.consumer.disable_rate_limits = True  # Tasks wait for them in the database.
 
         ours, theirs = zip(*(Link.pair() for _ in range(1 + len(get_settings().databases))), strict=True)
         self._links, self._control, self._unready = list(ours), ours[0], len(ours)
         os.register_at_fork(after_in_child=self._forget_links)
-        self._process = fork(worker, "sidecar", list(theirs), partial(Sidecar, worker.app, worker.hostname))
+        with self._rate_limits.as_declared():
+            self._process = fork(worker, "sidecar", list(theirs), partial(Sidecar, worker.app, worker.hostname))
         Transport.worker = self
         while self._unready:
             worker_state.maybe_shutdown()
@@ -279,11 +280,9 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
     def _run_commands(self) -> None:
         """Commands can arrive before Celery listens for them."""
         while self._commands and self._command_receiver and not self._is_stopping:
-            self._worker.consumer.task_buckets.clear()  # The command rate_limit fills it, if it is for this worker.
             command = self._command_receiver(self._commands.popleft())
-            # The value may be this worker's current one, and still replace that of an operator.
-            if self._worker.consumer.task_buckets and command.payload["method"] == "rate_limit":
-                self._rate_limits[command.payload["arguments"]["task_name"]] = object()
+            if changed := self._rate_limits.note_command(command):
+                self._control.send(changed)
             self._update()
 
     def _read_until_exit(self) -> None:
@@ -304,7 +303,10 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
     def _deliver(self, link: Link, task: messages.Deliver) -> None:
         delivery = Delivery(link, task, self._finish)
         self._deliveries[delivery.tag] = delivery
-        if self._is_stopping or not self._queues:
+        # The sidecar may not know of a new limit yet, and the project's code can set one at any time.
+        if is_outdated := task.own_limit != self._rate_limits.find_own(task.message.task_name):
+            self._update()
+        if self._is_stopping or not self._queues or is_outdated:
             delivery.finish(messages.Finished.of(Outcome.RELEASED, JobState.PENDING))
             return
         if task.is_revoked:
@@ -317,8 +319,6 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
             if delivery.may_have_started and delivery.tag in self._deliveries:
                 raise
             delivery.finish(describe_failure(error)._replace(is_reported=False))
-        if any(self._worker.consumer.task_buckets.values()):  # The project's code has called reset_rate_limits().
-            self._update()
         if delivery.tag in self._deliveries and not self._has_slot(delivery):
             self._waiting.add(delivery.tag)
             self._update_capacity()
@@ -335,6 +335,8 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
     def _check_deliveries(self) -> None:
         if self._is_stopping or time.monotonic() - self._checked_at < _CHECK_SECONDS:
             return
+        if self._consuming and any(self._rate_limits.find_own(n) != v for n, v in self._consuming.own_limits.items()):
+            self._update()
         if self._must_collect:
             self._must_collect = False
             gc.collect()
@@ -378,17 +380,12 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
     def _update(self) -> None:
         """Pass on what a control command, or the start of the worker, may have changed."""
         consumer, tasks = self._worker.consumer, self._worker.app.tasks
-        consumer.task_buckets.clear()
-        for name, task in list(tasks.items()):
-            if (
-                self._rate_limits.setdefault(name, task.rate_limit) != task.rate_limit
-                and not self._worker.disable_rate_limits
-            ):
-                self._rate_limits[name] = task.rate_limit
-                self._control.send(messages.RateLimitChanged(name, task.rate_limit))
         self._update_capacity()
-        options = {name: list_options(tasks[name]) for name in consumer.strategies if name in tasks}
-        consuming = messages.Consuming(frozenset(self._queues), options)
+        options = {}
+        for name in consumer.strategies.keys() & tasks.keys():
+            repeats, _, keep = list_options(tasks[name])
+            options[name] = (repeats, self._rate_limits.find_declared(name), keep)
+        consuming = messages.Consuming(frozenset(self._queues), options, self._rate_limits.list_own())
         if consuming != self._consuming and not self._is_closing:
             self._consuming = consuming
             self._control.send(consuming)

@@ -242,7 +242,7 @@ class Child:
             errors = _import_like_worker(config)
         self._statements.start()
         self._directory.database = config.database
-        self._starts = ChildStarts(config)
+        self._starts = ChildStarts(config, self._send)
         self._link = ChildLink(self._page, self._send)
         self._executor = ChildExecutor(
             self._directory, config.result_limit_bytes, self._link, HandlerHeartbeats(),
@@ -370,6 +370,8 @@ class Child:
                 self._wakeups.put(True)
             case Frame.STACK:
                 self._stacks.reply()
+            case Frame.START:
+                self._starts.replies.put(unpack_object(content))
             case Frame.RECALL:
                 tokens = [claim.lease_token for claim in pop_all(self._waiting)]
                 self._send(pack_object(Frame.RECALL, (content, tokens)))

@@ -28,6 +28,7 @@ from django_pgbroker.worker.pools.base import Running, pop_all
 from django_pgbroker.worker.pools.process.protocol import (
     ChildConfig,
     Frame,
+    pack_object,
     unpack_completed,
     unpack_object,
 )
@@ -55,6 +56,8 @@ _START_SECONDS = 10.0
 #: Where recalled claims go: to other children, or back to their queue.
 _TO_OTHERS, _TO_QUEUE = b"o", b"q"
 
+type RecordStart = Callable[[ClaimedJob, Sequence[tuple[int, int]], Callable[[bool], None]], None]
+
 
 class ProcessPool:
     """A ``Pool`` of child processes. One thread in the worker talks to all of them, and calls ``deliver``.
@@ -79,6 +82,7 @@ class ProcessPool:
         add_log_line: AddLine = lambda _claim, _line: None,
         list_muted: Callable[[], frozenset[int]] = frozenset,
         on_missing: Callable[[Mapping[int, str]], None] = lambda _missing: None,
+        record_start: RecordStart = lambda _claim, _successes, reply: reply(False),
     ) -> None:
         self.capacity = capacity
         self._directory = directory
@@ -90,6 +94,7 @@ class ProcessPool:
         self._deliver = deliver
         self._add_log_line = add_log_line
         self._list_muted = list_muted
+        self._record_start = record_start
         self._refusals: tuple[DatabaseRefusal, ...] = ()
         self._backlog: deque[ClaimedJob] = deque()
         self._spawner = ProcessSpawner(capacity, config, self._register, on_missing)
@@ -263,6 +268,12 @@ class ProcessPool:
                 token, *line = unpack_object(content)
                 if claim := child.held.get(token):
                     self._add_log_line(claim, LogLine(*line))
+            case Frame.START:
+                token, successes = unpack_object(content)
+                if claim := child.held.get(token):
+                    self._record_start(
+                        claim, successes, lambda may_start: child.flush(pack_object(Frame.START, (token, may_start)))
+                    )
             case Frame.FAILED:
                 child.failure = content.decode(errors="replace")
 

@@ -28,7 +28,7 @@ _BEGUN_AT, _HEARTBEAT_AT, _CLOCK_OFFSET = range(3)
 
 
 class Frame(Enum):
-    """The worker sends the frames from CONFIG to RECALL. The child sends the rest, and RECALL as its reply."""
+    """The worker sends the frames from CONFIG to RECALL, and the child the rest. RECALL and START get a reply."""
 
     CONFIG = b"b"
     QUEUES = b"q"
@@ -45,6 +45,7 @@ class Frame(Enum):
     PROGRESS = b"p"
     HAS_STEPS = b"m"
     LOG = b"l"
+    START = b"t"
 
 
 class ChildConfig(NamedTuple):

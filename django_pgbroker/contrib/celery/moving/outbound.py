@@ -1,0 +1,248 @@
+"""Send the jobs of waiting tasks to another broker, and cancel each one that it has confirmed."""
+
+import json
+from bisect import bisect
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from datetime import UTC
+from typing import Any
+
+from django.db import transaction
+from django.db.models import Count, Exists, F, Func, IntegerField, Max, Min, OuterRef, Q, QuerySet, Subquery, TextField
+from django.db.models.functions import Cast
+from django.db.models.lookups import LessThan
+from psycopg.errors import InsufficientPrivilege
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.contrib.celery import beat, brokers
+from django_pgbroker.contrib.celery.job_types import find_job_type
+from django_pgbroker.contrib.celery.messages import TaskMessage
+from django_pgbroker.contrib.celery.moving.move import BATCH, BATCH_BYTES, Left, Move, reporting_errors
+from django_pgbroker.contrib.celery.moving.targets import RabbitTarget, RedisTarget, Target
+from django_pgbroker.contrib.celery.queues import find_job_queue
+from django_pgbroker.contrib.celery.retries import read_attempt
+from django_pgbroker.contrib.celery.revocations import cancel_for_celery, is_revoked
+from django_pgbroker.domain.destinations import Destination
+from django_pgbroker.domain.directives import Discard
+from django_pgbroker.domain.errors import ActionRefused
+from django_pgbroker.domain.failures.no_retry import refuse_repeat
+from django_pgbroker.domain.formatting import counted
+from django_pgbroker.domain.internal_headers import CELERY_HEADER
+from django_pgbroker.domain.names import DEFAULT_TENANT, FORWARD_PREFIX, OUTBOX_PREFIX
+from django_pgbroker.domain.records import ClaimedJob
+from django_pgbroker.domain.states import JobState, ParkedReason
+from django_pgbroker.maintenance.reclaim import Reclaimer
+from django_pgbroker.maintenance.runner import MaintenanceRunner
+from django_pgbroker.models import DeadLetter, Job, JobPayload, JobStep, JobType, Queue
+from django_pgbroker.models.clock import Clock
+from django_pgbroker.operations.actions.jobs import cancel_jobs
+from django_pgbroker.outbox.message import Message
+from django_pgbroker.runtime.payloads import read_payload
+from django_pgbroker.runtime.signal_sender import flush_signals
+from django_pgbroker.store.progress import CURSOR
+
+# A join would lock the other rows too.
+_QUEUE = Queue.objects.filter(pk=OuterRef("queue_id"))
+_JOB_TYPE = JobType.objects.filter(pk=OuterRef("job_type_id"))
+_PAYLOAD = JobPayload.objects.filter(job_id=OuterRef("pk"))
+_IS_TASK = Q(Exists(_PAYLOAD.filter(headers__has_key=CELERY_HEADER)))
+_IS_WAITING = Q(state__in=(JobState.PENDING, JobState.SCHEDULED, JobState.PARKED))
+_IS_PAUSED = Q(Exists(_QUEUE.filter(paused_at__isnull=False)))
+_IS_QUARANTINED = Q(Exists(_JOB_TYPE.filter(quarantined_at__isnull=False))) | Q(
+    state=JobState.PARKED, parked_reason=ParkedReason.QUARANTINE
+)
+
+_ARGUMENTS = Cast("arguments", TextField())
+_STORED_BYTES = Func("arguments", function="pg_column_size", output_field=IntegerField())
+
+_HOOK_SECONDS = 60
+_LISTED_IDS = 10_000
+
+#: Larger arguments are read one at a time. This is their stored size, which can be compressed.
+_SMALL_BYTES = 2_000
+
+
+def move_out(move: Move, broker: Destination) -> None:
+    """Move the tasks that are waiting now. Workers may keep running, because they skip the jobs that this locks."""
+    aliases = get_settings().databases
+    sender = RedisTarget(broker) if broker.kind == "redis" else RabbitTarget(broker)
+    with closing(sender):
+        with reporting_errors(broker):
+            sender.open()
+        for alias in aliases:
+            _reclaim(move, alias)
+        found = {alias: _find_movable(move, alias).aggregate(n=Count("pk"), last=Max("pk")) for alias in aliases}
+        move.total = sum(each["n"] for each in found.values())
+        for alias in aliases:
+            _move_jobs(move, sender, _find_movable(move, alias), found[alias]["last"] or 0)
+    for alias in aliases:
+        move.left += _list_left(move, alias)
+
+
+def _reclaim(move: Move, alias: str) -> None:
+    """Recover the jobs of killed workers, because there may be no worker left to do it."""
+    if Job.objects.using(alias).filter(state=JobState.RUNNING, lease_expires_at__lt=Clock()).exists():
+        with suppress(InsufficientPrivilege):  # The jobs are then listed as running.
+            MaintenanceRunner(alias, [Reclaimer], move.stop, label="move").run_once()
+        flush_signals(_HOOK_SECONDS)  # A hook can send a saved retry or an errback.
+
+
+def _in_queues(move: Move) -> Q:
+    names = [find_job_queue(name) for name in move.queues]
+    return Q(Exists(_QUEUE.filter(name__in=names))) if names else Q(pk__isnull=False)
+
+
+def _find_movable(move: Move, alias: str) -> QuerySet[Job]:
+    jobs: QuerySet[Job] = Job.objects.using(alias).filter(_IS_TASK, _IS_WAITING, _in_queues(move))
+    return jobs.exclude(_IS_PAUSED | _IS_QUARANTINED)
+
+
+def _move_jobs(move: Move, sender: Target, jobs: QuerySet[Job], last_id: int) -> None:
+    """List many IDs at once, because without statistics, each such query sorts all remaining jobs."""
+    listing, after = jobs.filter(pk__lte=last_id).order_by("pk").values_list("pk", flat=True), 0
+    while ids := list(listing.filter(pk__gt=after)[:_LISTED_IDS]):
+        while batch := ids[(start := bisect(ids, after)) : start + BATCH]:
+            if move.stop.is_set():
+                return
+            after = _move_batch(move, sender, jobs.filter(pk__in=batch)) or batch[-1]
+
+
+def _move_batch(move: Move, sender: Target, jobs: QuerySet[Job]) -> int:
+    """Return the ID of the last job that fitted into the batch, or 0 if there was none."""
+    alias, broker = jobs.db, sender.destination
+    with transaction.atomic(alias):
+        locking = jobs.select_for_update(skip_locked=True, no_key=True)
+        ids = list(locking.order_by("pk").values_list("pk", flat=True))
+        messages: dict[Message, Job] = {}
+        revoked, size, last_id = [], 0, 0
+        for job in _read_jobs(alias, ids):
+            if size >= BATCH_BYTES:
+                break
+            last_id, stored = job.pk, job.stored or _read_arguments(alias, job.pk)
+            try:
+                task = _read_task(job, stored)
+                message = sender.prepare(job.pk, task)
+            except Exception as error:
+                move.refuse(job.queue_name, f"Job {job.pk}", broker.redact(str(error)))
+                continue
+            if is_revoked(task, _as_claim(job)):
+                revoked.append(job.pk)
+            else:
+                messages[message] = job
+                size += len(task.body)
+        confirmed, failure = _send(move, sender, messages)
+        if confirmed:
+            cancel_for_celery(confirmed, f"moved to {broker.product}", alias)
+        if revoked:  # The other broker's workers would run them.
+            cancel_jobs(revoked, actor="celery", reason="revoked", using=alias)
+    move.advance(len(confirmed))
+    if failure:
+        with reporting_errors(broker):
+            raise failure
+    return last_id
+
+
+def _send(move: Move, sender: Target, messages: dict[Message, Any]) -> tuple[list[int], Exception | None]:
+    """Return the IDs of the confirmed jobs, which must be cancelled even if there is an error."""
+    confirmed: list[int] = []
+    failure = None
+    try:
+        while messages and not failure:
+            for message, error in sender.send(list(messages)):
+                job = messages.pop(message)
+                if isinstance(error, Discard):
+                    move.refuse(job.queue_name, f"Job {job.pk}", error)
+                elif error:
+                    failure = error
+                else:
+                    confirmed.append(job.pk)
+    except Exception as error:
+        failure = error
+    return confirmed, failure
+
+
+def _read_jobs(alias: str, ids: list[int]) -> list[Any]:
+    """A second statement sees the retry of an attempt that ended while the first was locking its job."""
+    cursor = JobStep.objects.filter(job_id=OuterRef("pk"), name=CURSOR)
+    jobs = (
+        Job.objects.using(alias)
+        .filter(pk__in=ids)
+        .annotate(
+            stored=Subquery(_PAYLOAD.filter(LessThan(_STORED_BYTES, _SMALL_BYTES)).values(text=_ARGUMENTS)),
+            retry=Subquery(cursor.values("result")),
+            queue_name=F("queue__name"),
+            tenant_name=F("tenant__name"),
+            now=Clock(),
+        )
+    )
+    return list(jobs.order_by("pk"))
+
+
+def _read_arguments(alias: str, job_id: int) -> str:
+    return str(JobPayload.objects.using(alias).values_list(_ARGUMENTS, flat=True).get(pk=job_id))
+
+
+def _as_claim(job: Any) -> ClaimedJob:
+    """Describe the job as its next worker would receive it, so that the same rules apply."""
+    fields: dict[str, Any] = {name: getattr(job, name, None) for name in ClaimedJob._fields}
+    return ClaimedJob(**fields)._replace(attempt=job.attempt + 1, first_run=[0.0, 0.0])
+
+
+def _read_task(job: Any, stored: str) -> TaskMessage:
+    """Return the message of the job's next attempt."""
+    claim = _as_claim(job)
+    message = read_attempt(claim, json.loads(read_payload(stored)), lambda: job.retry)
+    if refuse_repeat(claim, find_job_type(message.task_name)):
+        raise ActionRefused(
+            "It may have started before its worker was lost, and has no acks_late. Cancel it with `manage.py "
+            f"pgbroker_jobs cancel {job.pk}`. To run it again, then redrive it."
+        )
+    headers = dict(message.headers)
+    # An operator can have postponed the job, or made it due.
+    if job.available_at > job.now and message.eta != job.available_at:
+        headers["eta"] = job.available_at.astimezone(UTC).isoformat()
+    elif message.eta and job.available_at <= job.now < message.eta:
+        headers["eta"] = None
+    if job.tenant_name != DEFAULT_TENANT:
+        headers[brokers.TENANT_HEADER] = job.tenant_name
+    return message._replace(headers=headers)
+
+
+def _list_left(move: Move, alias: str) -> Iterator[Left]:
+    place = f" in database {alias!r}" if get_settings().has_several_databases else ""
+    jobs = Job.objects.using(alias).order_by()
+    tasks = jobs.filter(_IS_TASK, _in_queues(move))
+    running = tasks.filter(state=JobState.RUNNING).aggregate(n=Count("pk"), first=Min("pk"))
+    if running["n"]:
+        yield Left(
+            f"{counted(running['n'], 'running task')}{place}, such as job {running['first']}. Stop the workers of "
+            "pgbroker://, and run this command again. If one was killed, first wait "
+            f"{get_settings().lease_seconds:g} seconds for its leases to expire."
+        )
+    waiting = tasks.exclude(state=JobState.RUNNING)
+    for name, count in sorted(waiting.filter(_IS_PAUSED).values_list("queue__name").annotate(Count("pk"))):
+        yield Left(
+            f"{counted(count, 'task')} in the paused queue {name!r}{place}. Run `manage.py "
+            f"pgbroker_queues resume {name}`, and then this command."
+        )
+    if count := waiting.exclude(_IS_PAUSED).filter(_IS_QUARANTINED).count():
+        yield Left(f"{counted(count, 'quarantined task')}{place}. See `manage.py pgbroker_doctor` for the next step.")
+    if (count := waiting.exclude(_IS_PAUSED | _IS_QUARANTINED).count() - move.refused.total()) > 0:
+        yield Left(f"{counted(count, 'waiting task')}{place}. Run this command again when nothing sends tasks here.")
+    if count := DeadLetter.objects.using(alias).filter(headers__has_key=CELERY_HEADER).count():
+        yield Left(
+            f"{counted(count, 'dead letter')}{place}. To move a dead letter, use `manage.py pgbroker_redrive`, and "
+            "then this command.",
+            is_unfinished=False,
+        )
+    if move.queues and (count := jobs.filter(_IS_TASK).exclude(_in_queues(move)).count()):
+        yield Left(f"{counted(count, 'task')} in other queues{place}.", is_unfinished=False)
+    relays = [OUTBOX_PREFIX + name for name, destination in get_settings().outbox.items() if destination.celery]
+    is_in_transit = Q(job_type__name__startswith=FORWARD_PREFIX) | Q(job_type__name__in=[*relays, beat.JOB_TYPE])
+    if count := jobs.exclude(_IS_TASK).filter(is_in_transit).count():
+        yield Left(
+            f"{counted(count, 'job')}{place} that may still send a task or pass it on. Let a worker of pgbroker:// "
+            "run, and then run this command again."
+        )
+    if count := jobs.exclude(_IS_TASK | is_in_transit).count():
+        yield Left(f"Jobs that aren't Celery tasks{place}: {count:,}. They need pgbroker_worker.", is_unfinished=False)

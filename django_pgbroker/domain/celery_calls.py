@@ -1,0 +1,230 @@
+"""Write a stored Celery message as the call that sent it, without Celery. Only JSON is ever decoded.
+
+A caller can hide arguments with ``argsrepr`` and ``kwargsrepr``, but Celery also fills in these headers by default. So
+the body is used only if they say the same as the body does, apart from what Celery leaves out of a large value.
+"""
+
+import json
+import re
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import date, datetime, time
+from decimal import Decimal
+from functools import cached_property
+from typing import Any, Self
+from uuid import UUID
+
+UNKNOWN = "…"
+
+#: A longer text isn't decoded.
+_MAX_JSON_LENGTH = 256 * 1024
+_MAX_REPR_LENGTH = 4_000
+_MAX_MEMBERS = 5
+
+#: Celery's default repr has this many levels. It is cut near character 1,024, after a word or a value.
+_REPR_LEVELS = 3
+_REPR_LENGTH = 1_024
+_CUT_POSITIONS = range(_REPR_LENGTH - 100, _REPR_LENGTH + 16)
+_CUT_END = re.compile(r"(?:\.\.\.'?(?:, \.\.\.)?|, \.\.\.)[\]}]*+\Z")
+
+_TOKEN = re.compile(r"""('(?:\\'|[^'])*+'|"(?:\\.|[^"\\])*+")(: )?|[()\[\]{}]""")
+
+#: Celery doesn't escape a backslash, so this is either a quote in a string or the end of one.
+_UNCLEAR_QUOTE = re.compile(r"\\'[,:)\]}]")
+
+#: The values that kombu's JSON serializer marks with ``__type__``.
+_MARKED_TYPES: dict[str, Callable[[Any], object]] = {
+    "datetime": datetime.fromisoformat,
+    "date": date.fromisoformat,
+    "time": time.fromisoformat,
+    "decimal": Decimal,
+    "uuid": lambda value: UUID(value["hex"]),
+    "bytes": str.encode,
+}
+
+
+@dataclass(frozen=True)
+class StoredTask:
+    """A message as ``contrib/celery/messages.py`` stores it. Any part can be missing or malformed."""
+
+    envelope: Mapping[str, Any]
+    body: object = None
+
+    @classmethod
+    def read(cls, envelope: object, body: object = None) -> Self:
+        return cls(_as_dict(_decode(envelope)), body)
+
+    @property
+    def headers(self) -> Mapping[str, Any]:
+        return _as_dict(self.envelope.get("headers"))
+
+    @property
+    def retries(self) -> int:
+        """How often the task had been retried when this message was sent."""
+        retries = self.headers.get("retries")
+        return retries if isinstance(retries, int) and 0 < retries < 10**9 else 0
+
+    def write_call(self, job_type: str) -> str:
+        """Return ``send_receipt(7, language="de")``."""
+        name = str(self.headers.get("shadow") or str(self.headers.get("task") or job_type).rpartition(".")[2])
+        if not self.headers:
+            return f"{name}({UNKNOWN})"
+        args, kwargs = self._shown_values
+        return _write_call(name, args, kwargs, self._reprs)
+
+    def write_steps(self, kind: str) -> list[str]:
+        """Return the signatures of the ``chain``, the ``chord``, the ``callbacks`` or the ``errbacks``, in order."""
+        found = self._parts[2].get(kind)
+        steps = found if isinstance(found, list) else [found] if found else []
+        return [_write_signature(each, {}) for each in (reversed(steps) if kind == "chain" else steps)]
+
+    @property
+    def is_body_public(self) -> bool:
+        """Whether the body is known to have no hidden arguments, also of later steps."""
+        return None not in self._shown_values and not re.search(r'argsrepr"', str(self.body))
+
+    @property
+    def _reprs(self) -> dict[str, Any]:
+        return {"argsrepr": "()", "kwargsrepr": "{}", **self.headers}
+
+    @cached_property
+    def _parts(self) -> tuple[Any, Any, Mapping[str, Any]]:
+        is_json = self.headers and not self.envelope.get("is_base64")
+        match is_json and _decode(self.body):
+            case [list() | None as args, dict() | None as kwargs, embedded]:
+                return args or [], kwargs or {}, _as_dict(embedded)
+        return None, None, {}
+
+    @cached_property
+    def _shown_values(self) -> tuple[Any, Any]:
+        """The positional and the keyword arguments, each only if its repr hides nothing."""
+        args, kwargs, _ = self._parts
+        return (
+            args if _is_default_repr(self._reprs["argsrepr"], args) else None,
+            kwargs if _is_default_repr(self._reprs["kwargsrepr"], kwargs) else None,
+        )
+
+
+def _decode(text: object) -> Any:
+    if isinstance(text, str) and len(text) <= _MAX_JSON_LENGTH:
+        with suppress(ValueError, RecursionError):
+            return json.loads(text, object_hook=_restore)
+    return None
+
+
+def _restore(value: dict[str, Any]) -> object:
+    if value.keys() == {"__type__", "__value__"}:
+        with suppress(LookupError, TypeError, ValueError, AttributeError, ArithmeticError):
+            return _MARKED_TYPES[value["__type__"]](value["__value__"])
+    return value
+
+
+def _as_dict(value: object) -> dict[str, Any]:
+    return value if isinstance(value, dict) else {}
+
+
+def _is_default_repr(text: object, value: object) -> bool:
+    if not isinstance(text, str):
+        return text is None
+    given = _without_tuples(text)
+    default = _without_tuples(_write_value(value, _quote_like_celery, _REPR_LEVELS, "..."))
+    if given == default:
+        return True
+    cut = _CUT_END.search(given, _CUT_POSITIONS.start)
+    if not (cut and cut.start() in _CUT_POSITIONS and default.startswith(given[: cut.start()])):
+        return False
+    # Celery would not have cut a string that ends within its limit.
+    return len(default) > _REPR_LENGTH and not re.search(r"(?<!\\)'", default[cut.start() : _REPR_LENGTH])
+
+
+def _without_tuples(text: str) -> str:
+    """JSON has turned every tuple into a list."""
+    return text.replace(",)", ")").replace("(", "[").replace(")", "]")
+
+
+def _quote_like_celery(text: str) -> str:
+    return "'{}'".format(text.replace("'", "\\'"))
+
+
+def _quote(text: str) -> str:
+    return json.dumps(text, ensure_ascii=False)
+
+
+def _write_value(value: object, quote: Callable[[str], str] = _quote, levels: int = 20, rest: str = UNKNOWN) -> str:
+    def write(part: object) -> str:
+        return _write_value(part, quote, levels - 1, rest)
+
+    match value:
+        case str():
+            return quote(value)
+        case list():
+            return f"[{', '.join(map(write, value)) if levels else rest}]"
+        case dict():
+            return f"{{{', '.join(f'{quote(key)}: {write(each)}' for key, each in value.items()) if levels else rest}}}"
+    return repr(value)
+
+
+def _write_call(name: str, args: object, kwargs: object, reprs: Mapping[str, Any]) -> str:
+    """Write each kind of arguments from its values or, without them, from its repr."""
+    parts = list(map(_write_value, args)) if isinstance(args, list) else [_rewrite_repr(reprs.get("argsrepr"))]
+    if isinstance(kwargs, dict):
+        parts += [f"{key}={_write_value(value)}" for key, value in kwargs.items()]
+    else:
+        parts.append(_rewrite_repr(reprs.get("kwargsrepr")))
+    return f"{name}({', '.join(filter(None, parts))})"
+
+
+def _rewrite_repr(given: object) -> str:
+    """Turn ``(7,)`` into ``7``, and ``{'language': 'de'}`` into ``language="de"``. Other text stays as it is."""
+    text = UNKNOWN if given is None else given if isinstance(given, str) else _write_value(given)
+    if text[:1] + text[-1:] not in {"()", "[]", "{}"}:
+        return _cut(text)
+    if _UNCLEAR_QUOTE.search(text):
+        return _cut(text[1:-1].removesuffix(",") if text[0] != "{" else f"**{text}")
+    depth = 0
+
+    def rewrite(token: re.Match[str]) -> str:
+        nonlocal depth
+        if (quoted := token[1]) is None:
+            depth += 1 if token[0] in "([{" else -1
+            return token[0]
+        content = quoted[1:-1].replace("\\'", "'")
+        if token[2] and not depth and content.isidentifier():
+            return f"{content}="
+        return token[0] if '"' in content else f'"{content}"{token[2] or ""}'
+
+    return _TOKEN.sub(rewrite, _cut(text[1:-1].removesuffix(",")))
+
+
+def _cut(text: str) -> str:
+    return text if len(text) <= _MAX_REPR_LENGTH else text[:_MAX_REPR_LENGTH] + UNKNOWN
+
+
+def _write_signature(signature: object, inherited: Mapping[str, Any], levels: int = 4) -> str:
+    """A group, chord or chain passes its options on to its members."""
+    if not (levels and isinstance(signature, dict)):
+        return UNKNOWN
+    own = _as_dict(signature.get("options"))
+    reprs = {**inherited, **{name: own[name] for name in ("argsrepr", "kwargsrepr") if own.get(name) is not None}}
+    args, kwargs = signature.get("args") or [], _as_dict(signature.get("kwargs"))
+
+    def write_members(members: object, separator: str = ", ") -> str:
+        if not isinstance(members, list):
+            return _write_signature(members, reprs, levels - 1)
+        written = [_write_signature(each, reprs, levels - 1) for each in members[:_MAX_MEMBERS]]
+        return separator.join(written + [UNKNOWN] * (len(members) > _MAX_MEMBERS))
+
+    match signature.get("subtask_type"):
+        case "group":
+            return f"group({write_members(kwargs.get('tasks'))})"
+        case "chain":
+            return write_members(kwargs.get("tasks"), " | ")
+        case "chord":
+            return f"chord([{write_members(kwargs.get('header'))}], {write_members(kwargs.get('body'))})"
+        case None:
+            name = str(signature.get("task"))
+            return _write_call(
+                name, None if "argsrepr" in reprs else args, None if "kwargsrepr" in reprs else kwargs, reprs
+            )
+    return f"{signature.get('task')}({UNKNOWN})"
