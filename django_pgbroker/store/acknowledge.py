@@ -10,7 +10,7 @@ import psycopg
 from django_pgbroker.domain.internal_headers import REFUSAL_HEADER
 from django_pgbroker.domain.records import AckReport, AttemptResult, ErrorRecord
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, array_of_texts
+from django_pgbroker.store.arrays import array_of_booleans, array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.encoding import storable_results
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.personal_data.holds import HOLD_LOCK
@@ -77,13 +77,26 @@ def _unless_null[T](values: Sequence[T | None]) -> Sequence[T | None]:
     return () if values.count(None) == len(values) else values
 
 
-def send_omit_history(gateway: Gateway, results: Sequence[AttemptResult], job_type_ids: Collection[int]) -> None:
-    """Make this transaction's acknowledgement write no history for successes of these types, unless it is needed."""
-    claims = sorted((each.job_id, each.lease_token) for each in results if each.next_state is JobState.COMPLETED)
-    if claims:
-        ids, tokens = map(array_of_integers, zip(*claims, strict=True))
-        types = array_of_integers(job_type_ids)
-        gateway.send("lock_successes", {"ids": ids, "tokens": tokens, "job_type_ids": types, "hold_lock": HOLD_LOCK})
+def send_lock_outcomes(gateway: Gateway, results: Sequence[AttemptResult], omitting: Collection[int]) -> None:
+    """Lock the jobs before anything that prepares their acknowledgement, which then reports the others as busy.
+
+    Args:
+        results: At least one, and at most one per job.
+        omitting: The IDs of the job types whose successes get no history, unless it is needed.
+    """
+    rows = sorted((each.job_id, each.lease_token, each.next_state is JobState.COMPLETED) for each in results)
+    ids, tokens, succeeded = zip(*rows, strict=True)
+    gateway.send(
+        "lock_outcomes",
+        {
+            "ids": array_of_integers(ids),
+            "tokens": array_of_integers(tokens),
+            "succeeded": array_of_booleans(succeeded),
+            "job_type_ids": array_of_integers(omitting),
+            "hold_lock": HOLD_LOCK,
+        },
+    )
+    if omitting and any(succeeded):
         gateway.send("omit_history")
 
 

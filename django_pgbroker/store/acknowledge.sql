@@ -6,6 +6,13 @@
 id not in (select unnest({{ passed('pgbroker.without_history', bigint[]) }}))
 
 
+-- fragment: can_acknowledge
+-- A job that lock_outcomes has skipped stays busy even if it is free by now, because the statements in between may have
+-- skipped it too.
+{{ is_claim_held }}
+and id not in (select unnest({{ passed('pgbroker.skipped_outcomes', bigint[]) }}))
+
+
 -- name: acknowledge_jobs
 -- purpose: record the results of claimed jobs, guarded by their tokens: write the history and statistics, and archive
 --          or requeue each job
@@ -43,7 +50,7 @@ with locked as materialized (
         (%(run_microseconds)s::bigint[])[width_bucket(id, %(ids)s::bigint[])] as run_microseconds,
         (%(errors)s::text[])[width_bucket(id, %(ids)s::bigint[])]::jsonb as error
     from pgbroker.job
-    where {{ is_claim_held }}
+    where {{ can_acknowledge }}
       and (not %(lapsed)s::boolean or lease_expires_at < pgbroker.clock())
     order by id
     for update skip locked
@@ -255,7 +262,7 @@ with deleted as (
     where ctid = any (array(
         select ctid
         from pgbroker.job
-        where {{ is_claim_held }}
+        where {{ can_acknowledge }}
           and cancel_requested_at is null
         order by id
         for update skip locked
@@ -332,29 +339,39 @@ where (select count(*) from finished) < cardinality(%(ids)s::bigint[])
   and id not in (select finished.id from finished);
 
 
--- name: lock_successes
--- purpose: lock completed jobs of types with keep="failures" or "none", and pass them to omit_history
--- params:  ids bigint[] (sorted, unique), tokens bigint[] (by the same position), job_type_ids bigint[], hold_lock bigint
+-- name: lock_outcomes
+-- purpose: lock jobs for the statements that prepare their acknowledgement. Pass those that it skips to the
+--          acknowledgement, and the completed jobs of types with keep="failures" or "none" to omit_history.
+-- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[], succeeded boolean[];
+--          job_type_ids bigint[] (those types), hold_lock bigint
 -- returns: nothing
 -- moves:
 -- locks:   job rows by id, skipping locked rows; the advisory lock of legal holds, without waiting
 -- index:   job_pkey
--- No job is passed while a legal hold is being placed, because its tenant isn't visible yet.
+-- No job is passed to omit_history while a legal hold is being placed, because its tenant isn't visible yet.
 with locked as materialized (
-    select id, created_at, run_group_id is null and cancel_requested_at is null and job_type_id = any (%(job_type_ids)s::bigint[]) as is_plain
+    select
+        id, created_at,
+        (%(succeeded)s::boolean[])[width_bucket(id, %(ids)s::bigint[])] and job_type_id = any (%(job_type_ids)s::bigint[])
+            and run_group_id is null and cancel_requested_at is null as is_plain
     from pgbroker.job
     where {{ is_claim_held }}
     order by id
     for update skip locked
+),
+skipped as (
+    select id from unnest(%(ids)s::bigint[]) as id
+    where (select count(*) from locked) < cardinality(%(ids)s::bigint[]) and id not in (select locked.id from locked)
 )
-select set_config('pgbroker.successes', coalesce(array_agg(id), '{}')::text, true)
+select set_config('pgbroker.skipped_outcomes', array(select id from skipped)::text, true)
+    || set_config('pgbroker.successes', coalesce(array_agg(id), '{}')::text, true)
     || set_config('pgbroker.successes_since', array[min(created_at)]::text, true) is null
 from locked
-where is_plain and (select pg_try_advisory_xact_lock_shared(%(hold_lock)s::bigint));
+where case when is_plain then (select pg_try_advisory_xact_lock_shared(%(hold_lock)s::bigint)) end;
 
 
 -- name: omit_history
--- purpose: pass the jobs from lock_successes that need no history to acknowledge_jobs, and delete their tags
+-- purpose: pass the jobs from lock_outcomes that need no history to acknowledge_jobs, and delete their tags
 --          and logs
 -- params:
 -- returns: nothing
@@ -413,4 +430,4 @@ select set_config('pgbroker.without_history', array(select id from omitted)::tex
 update pgbroker.job_payload
 set headers = coalesce(headers, '{}')
     || jsonb_build_object(%(name)s::text, (%(headers)s::text[])[width_bucket(job_id, %(ids)s::bigint[])]::jsonb)
-where job_id = any (array(select id from pgbroker.job where {{ is_claim_held }} order by id for update skip locked));
+where job_id = any (array(select id from pgbroker.job where {{ can_acknowledge }} order by id for update skip locked));

@@ -16,7 +16,7 @@ from django_pgbroker.store.acknowledge import (
     read_acknowledged,
     send_acknowledge_jobs,
     send_acknowledge_successes,
-    send_omit_history,
+    send_lock_outcomes,
     send_refusals,
 )
 from django_pgbroker.store.atomic_jobs import send_count_completed_jobs
@@ -213,10 +213,11 @@ def run_cycle(  # noqa: PLR0917
     is_one_statement = shortcut and not (results or reports or recorded or freed_keys or bounded)
     skips_wake = shortcut is Shortcut.SUCCESSORS and bool(freed_keys)
     with nullcontext() if is_one_statement else gateway.pipelined_transaction(meanwhile):
+        omitting = session.directory.omitting_successes
+        if results and (omitting or reports or any(each.refusal for each in others)):
+            send_lock_outcomes(gateway, results, omitting)
         if reports:
             progressed = send_record_progress(gateway, reports)
-        if type_ids := session.directory.omitting_successes:
-            send_omit_history(gateway, results, type_ids)
         if successes:
             acknowledged.append(send_acknowledge_successes(gateway, successes))
         if others:

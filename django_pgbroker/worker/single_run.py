@@ -206,6 +206,7 @@ class SingleRun:
         until = time.monotonic() + _RECORD_SECONDS
         is_lost_connection = False
         self._state.logs.finish([result])
+        reports = self._state.progress.take([result])
         # Stop renewing. A renewal after the acknowledgement would report the lease as lost.
         self._state.in_flight.clear()
         while True:
@@ -220,7 +221,7 @@ class SingleRun:
                     session,
                     [] if result.is_recorded else [result],
                     (),
-                    reports=self._state.progress.take([result]),
+                    reports=reports,
                     recorded=[result] if result.is_recorded else [],
                     freed_keys=claim.key_ids or (),
                 )

@@ -6,10 +6,12 @@ import threading
 
 import pytest
 from django.core.management import CommandError, call_command
+from django.db import connection, transaction
 
 from django_pgbroker import pause_queue
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job, Worker
+from django_pgbroker.worker import single_run
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentioning, mentions
 from tests.worker.handlers import declare
@@ -201,3 +203,21 @@ def test_out_of_range_id_is_rejected(number, broker_database):
     with pytest.raises(CommandError, match=mentioning(number)) as refused:
         call_command("pgbroker_run", number)
     assert refused.value.returncode == 2
+
+
+def test_the_last_progress_is_kept_if_the_job_is_locked_when_it_ends(declare, broker_database, run, monkeypatch):
+    @declare()
+    def report(ctx):
+        ctx.progress(3, 3, "sent")
+
+    handle, run_cycle = report.enqueue(), single_run.run_cycle_safely
+
+    def run_cycle_during_a_lock(*args, **kwargs):
+        monkeypatch.setattr(single_run, "run_cycle_safely", run_cycle)
+        with transaction.atomic(), connection.cursor() as cursor:
+            cursor.execute("select from pgbroker.job for no key update")
+            return run_cycle(*args, **kwargs)
+
+    monkeypatch.setattr(single_run, "run_cycle_safely", run_cycle_during_a_lock)
+    assert run(handle.id)[0] == 0
+    assert handle.progress() == (3, 3, "sent")

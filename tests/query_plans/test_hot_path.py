@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 HOT_PATH = [
     "insert_job", "insert_jobs", "claim_jobs", "renew_leases", "acknowledge_jobs", "release_dependents",
     "promote_jobs", "expire_jobs", "find_expired_leases", "find_overdue_jobs", "find_recorded_claims", "find_job",
-    "record_progress", "record_step", "find_steps", "lock_successes", "prefetch_jobs", "acknowledge_successes",
+    "record_progress", "record_step", "find_steps", "lock_outcomes", "prefetch_jobs", "acknowledge_successes",
     "save_logs", "record_starts",
 ]  # fmt: skip
 
@@ -68,7 +68,7 @@ def test_a_missing_index_exceeds_the_limit(environment, name, index):
 @pytest.mark.parametrize("mode", ["custom", "generic"])
 def test_omitting_history_is_bounded_by_the_batch(environment, mode):
     with environment.internal.connection.transaction(force_rollback=True):
-        environment.internal.send("lock_successes", environment.work.params["lock_successes"])
+        environment.internal.send("lock_outcomes", environment.work.params["lock_outcomes"])
         plan = environment.explain(environment.internal, "omit_history", mode)
 
     assert sum(plan.rows.values()) <= MAX_ROWS, plan.text

@@ -175,8 +175,9 @@ def make_params(tables: Tables, held: list[ClaimedJob], done: list[ClaimedJob]) 
             "reasons": array_of_texts(None for _ in each), "lapsed": False, "spared": "{}",
             "causes": array_of_integers(0 for _ in each),
         },
-        "lock_successes": {
+        "lock_outcomes": {
             "ids": ids, "tokens": tokens, "job_type_ids": array_of_integers([tables.job_rows.job_type]), "hold_lock": 1,
+            "succeeded": array_of_booleans(True for _ in each),
         },
         "omit_history": {},
         "set_job_headers": {"ids": ids, "tokens": tokens, "name": "a", "headers": array_of_texts("1" for _ in each)},

@@ -72,7 +72,7 @@ def test_a_probe_is_kept_for_its_breaker(session, job_rows, claim):
     assert job_rows.rows.state_of(claim.id) is JobState.COMPLETED
 
 
-@pytest.mark.parametrize("before", ["lock_successes", "omit_history", "acknowledge_jobs", "release_dependents"])
+@pytest.mark.parametrize("before", ["lock_outcomes", "omit_history", "acknowledge_jobs", "release_dependents"])
 def test_a_dependency_that_commits_during_the_cycle_is_released(
     session, other_gateway, job_rows, claim, monkeypatch, *, before
 ):
