@@ -8,9 +8,9 @@ id not in (select unnest({{ passed('pgbroker.without_history', bigint[]) }}))
 
 -- fragment: can_acknowledge
 -- A job that lock_outcomes has skipped stays busy even if it is free by now, because the statements in between may have
--- skipped it too.
+-- skipped it too. The setting has tokens, not IDs: in a test's transaction, it is still set at the job's next claim.
 {{ is_claim_held }}
-and id not in (select unnest({{ passed('pgbroker.skipped_outcomes', bigint[]) }}))
+and lease_token not in (select unnest({{ passed('pgbroker.skipped_tokens', bigint[]) }}))
 
 
 -- name: acknowledge_jobs
@@ -360,10 +360,10 @@ with locked as materialized (
     for update skip locked
 ),
 skipped as (
-    select id from unnest(%(ids)s::bigint[]) as id
+    select token from unnest(%(ids)s::bigint[], %(tokens)s::bigint[]) as claim (id, token)
     where (select count(*) from locked) < cardinality(%(ids)s::bigint[]) and id not in (select locked.id from locked)
 )
-select set_config('pgbroker.skipped_outcomes', array(select id from skipped)::text, true)
+select set_config('pgbroker.skipped_tokens', array(select token from skipped)::text, true)
     || set_config('pgbroker.successes', coalesce(array_agg(id), '{}')::text, true)
     || set_config('pgbroker.successes_since', array[min(created_at)]::text, true) is null
 from locked

@@ -196,6 +196,22 @@ def test_steps_and_progress_survive_a_failure():
     assert (written(), handle.result()) == (["once"], 1)
 
 
+def test_a_job_that_lost_its_lease_completes_in_its_next_attempt():
+    @job("t.slow")
+    def slow(ctx):
+        if ctx.attempt == 1:
+            ctx.progress(1, 4)
+            Job.objects.update(
+                state=JobState.PENDING, lease_token=None, leased_at=None, lease_expires_at=None, started_at=None,
+                worker=None,
+            )  # fmt: skip
+        return ctx.attempt
+
+    handle = slow.enqueue()
+    run_jobs()
+    assert (handle.status(), handle.result()) == (JobState.COMPLETED, 2)
+
+
 def test_a_chunk_is_recorded_before_the_error_of_one_job_is_raised():
     @job("t.chunk", chunk=3, arguments=dict, max_attempts=1)
     def chunk(jobs):
