@@ -108,8 +108,8 @@ def test_tasks_that_were_offered_behind_a_slow_one_return_to_their_queue(site):
                 slow = site.send("wait_late", "slow")
     site.start("-c 1")
     site.wait_for("slow")
-    waiting = Job.objects.filter(state=JobState.PENDING, attempt=0)
-    wait_until(lambda: (ArchivedJob.objects.count(), waiting.count()) == (300, 100), "only the slow task is held")
+    held = Job.objects.exclude(state=JobState.PENDING, attempt=0).values_list("id", flat=True)
+    wait_until(lambda: list(held.all()) == [job_of(slow).id], "only the slow task is held")
     broker.cancel_jobs(job_of(slow).id, actor="test")
     assert final_state(slow) is JobState.CANCELLED
     wait_until(lambda: not Job.objects.exists(), "the others have run")

@@ -301,6 +301,8 @@ class CeleryPool:
             self._link.send(None)  # Any message makes the worker decline the expired offers.
         if not self._short_successes or self._succeeded:
             return
+        if self._offered and self.capacity == 1:  # If those are declined, later offers would overtake them.
+            return
         if any(self._must_report_promptly(each.claim) for each in self.running()):  # Offers delay all reports.
             return
         claims = self._take_claims(self.capacity + self._short_successes, is_offer=True)
