@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from django_pgbroker.contrib.celery.consumer import pool, step
-from django_pgbroker.contrib.celery.consumer.link import Capacity, Deliver, Finished, Link
+from django_pgbroker.contrib.celery.consumer.link import Capacity, Deliver, Finished, Link, OfferResult
 from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.domain.states import JobState, Outcome
 from tests.worker.claims import make_claim
@@ -21,7 +21,7 @@ class Sidecar(pool.CeleryPool):
 
     def __init__(self, link):
         state = Mock()
-        self.outcomes = []
+        self.outcomes, self.answers = [], set()
         state.inbox.put = self.outcomes.append
         super().__init__(link, Mock(), state, Mock(find_stop=lambda token: None), lambda claim: True)
 
@@ -33,6 +33,11 @@ class Sidecar(pool.CeleryPool):
 
     def _load(self, claim, claims):
         return Deliver(claim, None, False)
+
+    def _handle(self, message):
+        if isinstance(message, OfferResult):
+            self.answers.add("accepted" if message.is_accepted else "declined")
+        super()._handle(message)
 
     def take_turn(self):
         self._listen(0)
@@ -48,7 +53,6 @@ class MainProcess(step.JobConsumer):
         super().__init__(None)
         self._links, self._capacity, self._is_flushed_by_loop = [link], slots, True
         self.started = []
-        link.setblocking(False)
         link.send(Capacity(slots, takes_offers=True))
 
     def _update_capacity(self):
@@ -59,7 +63,7 @@ class MainProcess(step.JobConsumer):
         self._deliveries[task.claim.id] = SimpleNamespace(tag=task.claim.id, claim=task.claim, link=link)
 
     def take_turn(self):
-        self._read(*self._links)
+        self.poll(0)
         self._flush_links()
 
     def finish_task(self):
@@ -69,26 +73,45 @@ class MainProcess(step.JobConsumer):
             self._flush_links()
 
 
-def run_tasks(slots, seed, monkeypatch):
-    """Let the two processes take random turns. Return the tasks that have started, and those that were reported."""
-    chance, clock = random.Random(seed), SimpleNamespace(now=0.0)
+@pytest.fixture
+def clock(monkeypatch):
+    clock = SimpleNamespace(now=0.0)
     for module in (pool, step):
         monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: clock.now))
+    return clock
+
+
+@pytest.fixture
+def processes(slots, clock):
     first, second = Link.pair()
     sidecar, main = Sidecar(first), MainProcess(second, slots)
+    sidecar.give([make_claim(number, has_begun=False) for number in TASKS])
     with closing(first), closing(second), closing(sidecar._waker), closing(sidecar._wakeups):
-        sidecar.give([make_claim(number, has_begun=False) for number in TASKS])
-        while len(sidecar.outcomes) < len(TASKS) and clock.now < 60:
-            clock.now += chance.uniform(0, 0.008)
-            chance.choice([sidecar.take_turn, main.take_turn, main.finish_task])()
-    return main.started, [each.job_id for each in sidecar.outcomes]
+        yield sidecar, main
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_one_slot_starts_its_tasks_in_order(seed, monkeypatch):
-    assert run_tasks(1, seed, monkeypatch) == (TASKS, TASKS)
+@pytest.mark.parametrize("slots", [1, 3])
+def test_each_task_runs_once_and_one_slot_keeps_their_order(processes, clock, slots, seed):
+    (sidecar, main), chance = processes, random.Random(seed)
+    while len(sidecar.outcomes) < len(TASKS) and clock.now < 60:
+        clock.now += chance.uniform(0, 0.008)
+        chance.choice([sidecar.take_turn, main.take_turn, main.finish_task])()
+
+    assert (main.started if slots == 1 else sorted(main.started)) == TASKS
+    assert [each.job_id for each in sidecar.outcomes] == main.started
+    assert sidecar.answers == {"accepted", "declined"}
 
 
-@pytest.mark.parametrize("seed", range(10))
-def test_several_slots_start_and_report_each_task_once(seed, monkeypatch):
-    assert list(map(sorted, run_tasks(3, seed, monkeypatch))) == [TASKS, TASKS]
+@pytest.mark.parametrize("slots", [1, 3])
+def test_offers_behind_a_slow_task_return_to_the_backlog_when_they_expire(processes, clock):
+    sidecar, main = processes
+    for turn in [sidecar.take_turn, main.take_turn, main.finish_task] * 20 + [sidecar.take_turn, main.take_turn]:
+        turn()
+    assert len(main.started) + sidecar.backlog_size < len(TASKS)
+
+    for _ in range(3):
+        clock.now += 0.05
+        sidecar.take_turn()
+        main.take_turn()
+    assert sorted(main.started + [claim.id for claim in sidecar.take_backlog()]) == TASKS
