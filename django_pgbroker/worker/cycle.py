@@ -294,7 +294,10 @@ def run_cycle_safely(  # noqa: PLR0917
         return run_cycle(session, results, polls, meanwhile, reports, recorded, freed_keys, is_optimistic)
     except psycopg.DataError:
         first = run_cycle(session, (), (), reports=reports, recorded=recorded)
-        return _join(first, acknowledge_separately(session, results))
+        # A job that finished before its progress was stored would lose it, and leave its steps behind.
+        busy = first.progressed.busy & {each.job_id for each in results}
+        second = acknowledge_separately(session, [each for each in results if each.job_id not in busy])
+        return _join(first._replace(acknowledged=AckReport(busy, frozenset())), second)
 
 
 def acknowledge_separately(session: Session, results: Sequence[AttemptResult]) -> CycleReport:

@@ -10,7 +10,7 @@ from django_pgbroker.domain.refusals import DatabaseRefusal, Refused
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.leases import renew_leases
 from django_pgbroker.store.progress import find_steps, record_step
-from django_pgbroker.worker.cycle import run_cycle
+from django_pgbroker.worker.cycle import run_cycle_safely
 from tests.store.jobs import completed, result
 
 
@@ -25,7 +25,7 @@ def is_optimistic(request):
     return request.param
 
 
-@pytest.fixture(params=range(5), ids="after {} statements".format)
+@pytest.fixture(params=range(7), ids="after {} statements".format)
 def acknowledge(request, session, other_gateway, claims, *, is_optimistic, monkeypatch):
     """Acknowledge as a worker does, while the first claim's lease is being renewed."""
     send, sent = session.gateway.send, count()
@@ -40,14 +40,14 @@ def acknowledge(request, session, other_gateway, claims, *, is_optimistic, monke
         other_gateway.connection.execute("begin")
         renew_leases(other_gateway, claims[:1], {claims[0].id}, 600)
         monkeypatch.setattr(session.gateway, "send", commit_and_send)
-        first = run_cycle(session, results, (), reports=reports, is_optimistic=is_optimistic)
+        first = run_cycle_safely(session, results, (), reports=reports, is_optimistic=is_optimistic)
         other_gateway.connection.commit()
         assert first.acknowledged.busy <= {claims[0].id}
         assert not first.acknowledged.stale
 
         results = [each for each in results if each.job_id in first.acknowledged.busy]
         reports = [each for each in reports if each.job_id in first.progressed.busy]
-        assert not any(run_cycle(session, results, (), reports=reports).acknowledged)
+        assert not any(run_cycle_safely(session, results, (), reports=reports).acknowledged)
 
     return acknowledge
 
@@ -82,6 +82,17 @@ def test_the_steps_of_a_success_are_deleted(session, claims, acknowledge):
     assert all(record_step(session.gateway, each.id, each.lease_token, "charge", "1") for each in claims)
     marks = [ProgressReport(each.id, each.lease_token, None) for each in claims]
     acknowledge([completed(each) for each in claims], marks)
+    assert [find_steps(session.gateway, each.id) for each in claims] == [{}, {}]
+
+
+@pytest.mark.expects_errors("outcome.not_stored")
+@pytest.mark.parametrize("invalid", [0, 1])
+def test_an_outcome_that_cannot_be_stored_loses_no_progress(session, job_rows, claims, acknowledge, invalid):
+    assert all(record_step(session.gateway, each.id, each.lease_token, "charge", "1") for each in claims)
+    results = [completed(each) for each in claims]
+    results[invalid] = results[invalid]._replace(result='"\\u0000"')
+    acknowledge(results, [ProgressReport(each.id, each.lease_token, Progress(3, 3, "sent")) for each in claims])
+    assert [job_rows.archived(each.id)["progress"] for each in claims] == [{"done": 3, "total": 3, "stage": "sent"}] * 2
     assert [find_steps(session.gateway, each.id) for each in claims] == [{}, {}]
 
 
