@@ -184,18 +184,30 @@ class InlineWorker:
         """Record the outcomes, update their run groups and dependents, and deliver their signals and hooks."""
         by_id = {result.job_id: result for result in results}
         finished = [(by_id[claim.id], claim) for claim in claims]
+        progress = self._link.buffer.take(results)
+        freed_keys = {key for claim in claims for key in claim.key_ids or ()}
         report = run_cycle_safely(
             self._session,
             [each for each in results if not each.is_recorded],
             (),
-            reports=self._link.buffer.take(results),
+            reports=progress,
             recorded=[each for each in results if each.is_recorded],
-            freed_keys={key for claim in claims for key in claim.key_ids or ()},
+            freed_keys=freed_keys,
         )
+        stale, parents = report.acknowledged.stale, report.parents_to_retry
+        if busy := report.acknowledged.busy:  # The lock may have ended. Don't wait, because the test can hold it.
+            report = run_cycle_safely(
+                self._session,
+                [each for each in results if each.job_id in busy],
+                (),
+                reports=[each for each in progress if each.job_id in busy],
+                freed_keys=freed_keys,
+            )
+            stale, parents = stale | report.acknowledged.stale, parents + report.parents_to_retry
         groups = RunGroupUpdater()
-        groups.record(finished, report.parents_to_retry)
+        groups.record(finished, parents)
         groups.update(self._session.gateway, is_idle=True)
-        self._send_signals(finished, report.acknowledged.stale)
+        self._send_signals(finished, stale)
         return [
             JobRun(
                 claim.id,
