@@ -37,7 +37,22 @@ def _adapt(result: AttemptResult, codec: str) -> AttemptResult:
 
 
 def _escape(text: str, codec: str) -> str:
-    return text.encode(codec, "backslashreplace").decode(codec)
+    return text.translate(_find_extra_escapes(codec)).encode(codec, "backslashreplace").decode(codec)
+
+
+@cache
+def _find_extra_escapes(codec: str) -> dict[int, str]:
+    """Return escapes for the characters that Python's codec has, but PostgreSQL's encoding lacks."""
+    known = (each for each in map(chr, range(0x10000)) if each.encode(codec, "ignore"))
+    lacking: set[str] = set()
+    if codec == "euc_jp":
+        lacking = {*"\xa2\xa3\xac\u2016\u2212\u301c"}
+    elif codec == "euc_kr":  # Python composes the missing syllables with U+3164, and can't decode that alone.
+        lacking = {each for each in known if each.encode(codec).startswith("\u3164".encode(codec))}
+    elif codec == "euc_jis_2004":  # Python adds the characters of JIS X 0212, which Shift JIS doesn't have.
+        lacking = {each for each in known if not each.encode("shift_jis_2004", "ignore")}
+        lacking = lacking - {*"\uff3c\uff5e"} | {*"\u2015\u2985\u2986\uffe3\uffe5"}
+    return {ord(each): each.encode("ascii", "backslashreplace").decode() for each in lacking}
 
 
 def _codec_of(connection: psycopg.Connection[Any]) -> str | None:

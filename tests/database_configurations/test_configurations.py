@@ -35,11 +35,11 @@ def connect(database):
 def run_project(postgres_server, tmp_path):
     database = {**database_of_this_run(), "NAME": NAME}
 
-    def run_project(names):
+    def run_project(names, module="__main__", encoding="UTF8"):
         created = {}
         for name in names.split("+"):
             created |= getattr(CONFIGURATIONS[name], "created", {})
-        encoding = created.pop("encoding", "UTF8")
+        encoding = created.pop("encoding", encoding)
         server.execute(f"create database {NAME} owner {ROLE} template template0 locale 'C' encoding '{encoding}'")
         for setting, value in created.items():
             server.execute(f"alter database {NAME} set {setting} = '{value}'")
@@ -53,7 +53,7 @@ def run_project(postgres_server, tmp_path):
             "PROJECT_FOLDER": str(tmp_path),
         }
         done = subprocess.run(
-            [sys.executable, "-m", "tests.database_configurations.project"],
+            [sys.executable, "-m", f"tests.database_configurations.project.{module}"],
             cwd=PROJECT, env={**os.environ, **environment},
             capture_output=True, text=True, timeout=120, check=False,
         )  # fmt: skip
@@ -101,6 +101,12 @@ def test_jobs_and_commands_work(run_project, names):
     assert timed_out["outcomes"] == [Outcome.TIMED_OUT]
     assert report["is_paused"]
     assert report["doctor"]
+
+
+@pytest.mark.slow
+def test_a_stage_that_only_postgresql_rejects_is_escaped(run_project):
+    jobs = run_project("persistent", module="rejected_stage", encoding="EUC_JP")
+    assert jobs == [["COMPLETED", r"\xa3" * 200], ["COMPLETED", "完了"]]
 
 
 def test_the_combinations_use_every_configuration():
