@@ -35,7 +35,7 @@ def connect(database):
 def run_project(postgres_server, tmp_path):
     database = {**database_of_this_run(), "NAME": NAME}
 
-    def run_project(names, module="__main__", encoding="UTF8"):
+    def run_project(names, module="project", encoding="UTF8"):
         created = {}
         for name in names.split("+"):
             created |= getattr(CONFIGURATIONS[name], "created", {})
@@ -53,7 +53,7 @@ def run_project(postgres_server, tmp_path):
             "PROJECT_FOLDER": str(tmp_path),
         }
         done = subprocess.run(
-            [sys.executable, "-m", f"tests.database_configurations.project.{module}"],
+            [sys.executable, "-m", f"tests.database_configurations.{module}"],
             cwd=PROJECT, env={**os.environ, **environment},
             capture_output=True, text=True, timeout=120, check=False,
         )  # fmt: skip
