@@ -67,6 +67,15 @@ def test_warm_shutdowns_under_load_repeat_and_lose_no_task(site):
     assert Counter(ArchivedJob.objects.values_list("state", flat=True)) == {JobState.COMPLETED: len(runs)}
 
 
+@pytest.mark.oldest
+def test_a_warm_shutdown_runs_or_returns_a_task_that_no_child_has_yet(site):
+    result = site.send("note", "stops the worker")
+    worker = site.run("worker", "-c", "1", CELERY_CHILD_START_SECONDS=3, CELERY_WORKER_PROC_ALIVE_TIMEOUT=60)
+    assert worker.wait() == 0
+    runs = site.records.count("stops the worker")
+    assert (job_of(result).status(), runs) in [(JobState.COMPLETED, 1), (JobState.PENDING, 0)]
+
+
 @pytest.mark.parametrize("victim", ["child", "all", "pgbroker_worker"])
 @pytest.mark.expects_errors(*KILLED_CHILD_ERRORS, "job.dead", "child.died")
 def test_a_retry_survives_a_kill(site, victim):

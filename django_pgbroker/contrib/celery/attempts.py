@@ -59,6 +59,10 @@ class Attempt:
             self._prefork_task = PreforkTask.find(self.request, pool)
         return running
 
+    @property
+    def is_unsent(self) -> bool:
+        return bool(self._prefork_task and self._prefork_task.is_unsent)
+
     def locate(self) -> Whereabouts:
         """Find out whether Celery still has the task, so that a callback will report its end."""
         if self._prefork_task:

@@ -381,6 +381,18 @@ def revoke_on_receipt(request, **kwargs):
         worker_state.revoked.add(request.id)
 
 
+@signals.worker_process_init.connect
+def start_slowly(**kwargs):
+    time.sleep(getattr(settings, "CELERY_CHILD_START_SECONDS", 0))
+
+
+@signals.task_received.connect
+def stop_on_receipt(request, **kwargs):
+    """Do what SIGTERM does, just before the pool gets the task."""
+    if list(request.args) == ["stops the worker"]:
+        worker_state.should_stop = 0
+
+
 @control_command()
 def restart_consumer(state, tasks=0, polls=0):
     """Raise a connection error in the event loop, this many polls after this many more tasks have been received."""

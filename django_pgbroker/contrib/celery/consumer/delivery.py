@@ -67,6 +67,10 @@ class Delivery:
     def may_have_started(self) -> bool:
         return bool(self._attempt and (self._attempt.is_dispatched or self.request.time_start))
 
+    @property
+    def is_unsent(self) -> bool:
+        return bool(self._attempt and self._attempt.is_unsent)
+
     def check(self, semaphore: Any) -> None:
         """Finish a task that has a slot if Celery didn't have it at this check and the last. It may just be ending."""
         found = self._attempt.locate() if self._attempt else Whereabouts.HELD

@@ -6,6 +6,7 @@ from enum import Enum, auto
 from typing import Any
 
 from billiard.pool import EX_RECYCLE, ApplyResult
+from celery.concurrency.asynpool import AsynPool
 
 from django_pgbroker.contrib.celery.internals import inner_pool
 
@@ -36,6 +37,11 @@ class PreforkTask:
         """Return ``None`` for other pools. A project's own ``execute_using_pool()`` needn't return the record."""
         result = request._apply_result and request._apply_result()
         return cls(result, pool) if isinstance(result, ApplyResult) else None
+
+    @property
+    def is_unsent(self) -> bool:
+        """No part of the task has been written to a child. Only the pool with an event loop records that."""
+        return isinstance(self._children, AsynPool) and self._find_child() is None
 
     def locate(self) -> Whereabouts:
         if self._number not in self._records:

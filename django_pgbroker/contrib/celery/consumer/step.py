@@ -165,7 +165,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
 
     def stop(self, worker: Any) -> None:
         """The pool has stopped."""
-        started = self._list_started()
+        started = [each for each in self._list_started() if not each.is_unsent]
         self._deliveries.clear()
         Transport.worker = None
         for link in self._links[1:]:
