@@ -41,7 +41,7 @@ _PROBE_SECONDS = 10.0
 
 #: Each response to a borrower wakes the thread. After this many borrowers within this time, it pauses for as long,
 #: because their statements receive the notifications too.
-_BUSY_BORROWERS = 5
+_BUSY_BORROWERS = 10
 _BUSY_SECONDS = 0.03
 
 

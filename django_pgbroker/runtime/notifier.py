@@ -1,8 +1,9 @@
 """Send ``NOTIFY`` to wake workers, outside the caller's transaction.
 
 A NOTIFY inside the transaction would serialize all commits in the database, so the caller sends it after the commit.
-That costs a round trip. A process that enqueues very often leaves it to a thread, which sends at a limited rate, on a
-worker's shared connection or on its own. If a notification is lost, workers find the job at their next poll.
+That costs a round trip. A process that enqueues often leaves it to a thread, which sends on a worker's shared
+connection or on its own, and at a limited rate if the process enqueues very often. If a notification is lost, workers
+find the job at their next poll.
 """
 
 import atexit
@@ -34,6 +35,8 @@ WINDOW_SECONDS = 0.03
 BURST = 4
 #: Callers notify on their own connections until the process is this many notifications ahead of one per window.
 DIRECT_BURST = 100
+#: Their notifications are *prompt*, and don't wait for the window, until they are as many ahead of one in this time.
+PROMPT_SECONDS = 0.005
 #: The thread closes its connections after ``IDLE_SECONDS``. In tests, they would block the final DROP DATABASE.
 IDLE_SECONDS_IN_TESTS = 0.5
 _PAUSE_AFTER_ERROR_SECONDS = 1.0
@@ -59,20 +62,21 @@ class Notifier:
 
     def __init__(self) -> None:
         self._changed = threading.Condition()
-        self._waiting: set[Notification] = set()
+        #: Each unsent notification, and whether it is prompt.
+        self._waiting: dict[Notification, bool] = {}
         #: When each queue's allowance is a full burst again.
         self._refilled_at: dict[Notification, float] = {}
-        self._quiet_at = 0.0
+        self._quiet_at = self._prompt_at = 0.0
         self._is_running = False
         self._is_sending = False
         self._is_closing = False
 
-    def add(self, notification: Notification) -> None:
+    def add(self, notification: Notification, *, is_prompt: bool = False) -> None:
         # Skipping needs no lock, because a notification that is still waiting is sent after the caller's commit.
         if notification in self._waiting and self._is_running:
             return
         with self._changed:
-            self._waiting.add(notification)
+            self._waiting[notification] = is_prompt
             if not self._is_running:
                 threading.Thread(target=self._run, name="pgbroker-announcer", daemon=True).start()
                 self._is_running = True
@@ -81,14 +85,22 @@ class Notifier:
     def is_quiet(self) -> bool:
         """Count a notification, and return whether they are rare. A count that is lost in a race doesn't matter."""
         now = time.monotonic()
-        self._quiet_at = _spend(self._quiet_at, now, DIRECT_BURST + BURST)
+        self._quiet_at = _spend(self._quiet_at, now, DIRECT_BURST + BURST, WINDOW_SECONDS)
         return self._quiet_at <= now + DIRECT_BURST * WINDOW_SECONDS
 
+    def is_prompt(self) -> bool:
+        """Like ``is_quiet()``, for the rate up to which they don't wait for the window."""
+        now = time.monotonic()
+        self._prompt_at = _spend(self._prompt_at, now, DIRECT_BURST + BURST, PROMPT_SECONDS)
+        return self._prompt_at <= now + DIRECT_BURST * PROMPT_SECONDS
+
     def _due_at(self, notification: Notification) -> float:
+        if self._waiting.get(notification):
+            return 0.0
         return self._refilled_at.get(notification, 0.0) - (BURST - 1) * WINDOW_SECONDS
 
     def _record_sent(self, notification: Notification, now: float) -> None:
-        self._refilled_at[notification] = _spend(self._refilled_at.get(notification, now), now, BURST)
+        self._refilled_at[notification] = _spend(self._refilled_at.get(notification, now), now, BURST, WINDOW_SECONDS)
 
     def may_send(self, notification: Notification) -> bool:
         return notification not in self._waiting and self._due_at(notification) <= time.monotonic()
@@ -138,8 +150,8 @@ class Notifier:
                 idle_at = now if self._is_closing else idle_at
                 due_at = {notification: self._due_at(notification) for notification in self._waiting}
                 if due := [notification for notification, time_due in due_at.items() if time_due <= now]:
-                    self._waiting.difference_update(due)
                     for notification in due:
+                        del self._waiting[notification]
                         self._record_sent(notification, now)
                     self._is_sending = True
                     return due
@@ -160,8 +172,8 @@ class Notifier:
             return should_exit
 
 
-def _spend(refilled_at: float, now: float, burst: int) -> float:
-    return min(max(refilled_at, now) + WINDOW_SECONDS, now + burst * WINDOW_SECONDS)
+def _spend(refilled_at: float, now: float, burst: int, seconds: float) -> float:
+    return min(max(refilled_at, now) + seconds, now + burst * seconds)
 
 
 def notify_workers(alias: str, queue: str, connection: BaseDatabaseWrapper | None = None) -> None:
@@ -169,11 +181,12 @@ def notify_workers(alias: str, queue: str, connection: BaseDatabaseWrapper | Non
     try:
         notification = Notification(_identify(alias, connection), queue)
         is_scarce = _shares_connections and alias not in worker_connections
+        is_prompt = connection is not None and _notifier.is_prompt()
         is_direct = connection is not None and (_notifier.is_quiet() or is_scarce or _notifier.may_send(notification))
         if connection is not None and is_direct and _notify_directly(connection, queue):
             _notifier.record(notification)
         else:
-            _notifier.add(notification)
+            _notifier.add(notification, is_prompt=is_prompt)
     except (ConnectionDoesNotExist, RuntimeError) as error:  # A thread can't always be started.
         log_failure(error, queue=queue)
 

@@ -70,6 +70,7 @@ def listener(broker_database, monkeypatch):
     assert close_notifier(60)
     monkeypatch.setattr(notifier._notifier, "_refilled_at", {})
     monkeypatch.setattr(notifier._notifier, "_quiet_at", 0.0)
+    monkeypatch.setattr(notifier._notifier, "_prompt_at", 0.0)
     connection.ensure_connection()
     with open_connection("default", "test listener") as own:
         yield WakeListener(own)
@@ -202,6 +203,26 @@ def test_inserts_share_the_rate_limit_and_a_quiet_queue_does_not_wait(listener, 
         work.using(queue="quiet").enqueue()
 
     assert listener.receive_all() == [*["default"] * BURST, "quiet", "default"]
+
+
+def test_only_a_very_frequent_caller_waits_for_the_window(listener, monkeypatch):
+    """The clock stands still between calls, so a notification that waits for its window would never arrive."""
+    clock = SimpleNamespace(now=1.0, monotonic=lambda: clock.now, sleep=time.sleep)
+    is_own = []
+    with monkeypatch.context() as patch:
+        patch.setattr(notifier, "time", clock)
+        for _ in range(200):
+            clock.now += 0.01
+            notify_on_commit("default", "default")
+            [received] = listener.own.notifies(timeout=30, stop_after=1)
+            is_own.append(received.pid == connection.connection.info.backend_pid)
+        for _ in range(2 * notifier.DIRECT_BURST):
+            notifier._notifier.is_prompt()
+        notify_on_commit("default", "default")
+        assert not flush_notifications(0.05)
+
+    assert all(is_own[:100])
+    assert not any(is_own[-40:])
 
 
 def test_notifications_after_a_burst_are_coalesced(listener, monkeypatch):
