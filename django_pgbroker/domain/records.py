@@ -13,8 +13,8 @@ class ClaimedJob(NamedTuple):
     """A job that this process holds a lease on. The fields are the columns of ``claim_jobs``, in order.
 
     Times are epoch seconds on the database's clock. ``arguments`` and ``headers`` are JSON text. ``has_begun`` is false
-    for a prefetched job. ``left_behind`` counts the jobs that can only be claimed into a free slot. ``key_suffix`` is
-    ``None`` for a job with the idempotency key of 0.1.0.
+    for a prefetched job. ``left_behind`` counts the jobs that can only be claimed into a free slot, except in
+    ``claim_only_job``. ``key_suffix`` is ``None`` for a job with the idempotency key of 0.1.0.
     """
 
     id: int

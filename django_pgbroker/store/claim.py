@@ -96,10 +96,11 @@ def send_claim_followers(gateway: Gateway, params: Mapping[str, Any], most: int)
 
 
 def send_shortcut(
-    gateway: Gateway, name: str, due_from: float | None, due_seconds: float, **options: Any
+    gateway: Gateway, name: str, due_from: float | None, due_seconds: float, *, takes_first: bool, **options: Any
 ) -> psycopg.Cursor[Any]:
     """Like ``send_claim_jobs()``, for a statement of ``shortcuts.sql``."""
-    return gateway.send(name, {**claim_params(**options), "due_from": due_from, "due_seconds": due_seconds})
+    own = {"due_from": due_from, "due_seconds": due_seconds, "takes_first": takes_first}
+    return gateway.send(name, claim_params(**options) | own)
 
 
 def read_claimed_jobs(*cursors: psycopg.Cursor[Any]) -> list[ClaimedJob]:

@@ -97,6 +97,7 @@ class PollResult:
         }
         self.search = poll.start.search and send_find_skipped_jobs(gateway, claim_params(**options), poll.start.search)
         if poll.shortcut:
+            options["takes_first"] = poll.takes_first
             self._claims = [send_shortcut(gateway, poll.shortcut, poll.due_lower_bound, LOOKAHEAD_SECONDS, **options)]
         else:
             self._claims = [send_claim_jobs(gateway, fair_turn=poll.fair_turn, is_prefetch=poll.is_prefetch, **options)]

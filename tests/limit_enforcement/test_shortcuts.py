@@ -13,6 +13,7 @@ from django_pgbroker.store.limits.admission import send_lock_freed_keys
 from django_pgbroker.worker.cycle import PollResult, run_cycle
 from django_pgbroker.worker.fetching.bounds import Start
 from django_pgbroker.worker.fetching.poller import Poll
+from django_pgbroker.worker.fetching.schedule import Share
 from django_pgbroker.worker.fetching.shortcuts import Shortcut
 from tests.limit_enforcement.claimers import ids, keys_of, override
 from tests.store.jobs import completed, result
@@ -53,8 +54,9 @@ def force(worker, shortcut, free=10):
     return Poll(worker.poller, 10, free, Start(), None, is_woken=False, due_lower_bound=0.0, shortcut=shortcut)
 
 
-def claim_only_job(worker):
-    return run_cycle(worker.session, (), [force(worker, Shortcut.ONLY_JOB)]).found[0].claims
+def claim_only_job(worker, *, is_responder=False):
+    poll = force(worker, Shortcut.ONLY_JOB)._replace(batch=1, share=Share(1) if is_responder else None)
+    return run_cycle(worker.session, (), [poll]).found[0].claims
 
 
 def advance(worker, claims, finish=completed, free=10):
@@ -93,7 +95,7 @@ def test_an_unusual_job_is_left_to_the_general_claim(worker, plain, rows, change
     handle = plain.enqueue()
     rows.run(change)
 
-    assert claim_only_job(worker) == []
+    assert claim_only_job(worker) == claim_only_job(worker, is_responder=True) == []
     assert handle.status() is JobState.PENDING
 
 
@@ -103,6 +105,35 @@ def test_a_second_job_needs_a_general_claim(worker, plain, delay):
     plain.using(delay=delay).enqueue()
 
     assert claim_only_job(worker) == []
+
+
+def test_two_responders_each_take_one_of_two_jobs_in_order(worker, plain, connect):
+    other, second, first = connect(), plain.enqueue(), plain.using(priority=5).enqueue()
+
+    with worker.session.gateway.transaction():
+        [claim] = claim_only_job(worker, is_responder=True)
+        assert (claim.id, claim.left_behind) == (first.id, 1)
+        assert ids(claim_only_job(other, is_responder=True)) == [second.id]
+
+
+def test_a_job_does_not_pass_an_unusual_one(worker, plain, step):
+    step.enqueue(), plain.enqueue()
+
+    assert claim_only_job(worker, is_responder=True) == []
+
+
+def test_a_responder_does_not_split_a_chunk(worker, plain):
+    plain.enqueue_many([{}] * 2)
+    poll = force(worker, Shortcut.ONLY_JOB)._replace(share=Share(1))
+
+    assert run_cycle(worker.session, (), [poll]).found[0].claims == []
+
+
+def test_a_fair_queue_chooses_among_several_jobs(worker, plain, rows):
+    plain.enqueue_many([{}] * 2)
+    rows.run("update pgbroker.job set fair_tenant_id = tenant_id")
+
+    assert claim_only_job(worker, is_responder=True) == []
 
 
 def test_two_workers_do_not_get_the_same_job(worker, plain, connect):

@@ -61,7 +61,7 @@ def test_rows_read_are_bounded_by_the_batch(environment, claim, mode):
         **environment.work.params["claim_jobs"], "after_tenant": 7, "phase": 0.5, "default_weight": 10, "after": 0,
         "key_ids": "{1,2,11,12}", "queue_ids": f"{{{environment.tables.job_rows.queue}}}", "idle_seconds": 0.0,
         "unused_ids": "{13}", "starts_at": 0.0, "ends_at": 1.0, "most": 10, "due_from": 0.0, **BOUNDS,
-        "is_bounded": "bound" in claim, "due_seconds": 1.0,
+        "is_bounded": "bound" in claim, "due_seconds": 1.0, "takes_first": True,
     }  # fmt: skip
     cycle = [
         "claim_only_job", "lock_freed_keys", "claim_successors",

@@ -194,7 +194,9 @@ class Worker:
                 job.is_pending = True
             promotion = Promotion(len(due), seconds)
         pending, due, seconds = self._read(poller)
-        if poll.shortcut and (len(pending) > 1 or due or (seconds or math.inf) < LOOKAHEAD_SECONDS):
+        if poll.shortcut and (
+            (len(pending) > 1 and not poll.takes_first) or due or (seconds or math.inf) < LOOKAHEAD_SECONDS
+        ):
             pending = []
         for job in (jobs := pending[: poll.batch]):
             fleet.start(job, self)
@@ -204,7 +206,8 @@ class Worker:
             self.free_since = math.inf
         yield random.uniform(0.001, 0.003)
         if poll.shortcut:
-            poller.learn_shortcut(poll, [CLAIM] * len(jobs), fleet.now, is_hit=bool(jobs))
+            claims = [CLAIM._replace(left_behind=int(len(pending) > 1))] * len(jobs)
+            poller.learn_shortcut(poll, claims, fleet.now, is_hit=bool(jobs))
         else:
             status = PollStatus(False, 0, None, claim_seconds=fleet.claim_seconds)
             claims = [CLAIM._replace(claim_seconds=fleet.claim_seconds)] * len(jobs)

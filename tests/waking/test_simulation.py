@@ -38,6 +38,20 @@ def test_a_job_costs_at_most_two_claims_and_starts_at_once(workers, queues, opti
     assert longest_wait(fleet) < 0.1
 
 
+def test_jobs_that_arrive_together_do_not_make_their_responders_miss():
+    fleet = Fleet(6)
+    fleet.produce(1000, 100)
+    fleet.run(1)
+    assert fleet.counts["claims"] <= 1.1 * len(fleet.jobs)
+    assert fleet.counts["checks"] <= 0.4 * len(fleet.jobs)
+
+
+def test_an_overloaded_fleet_sends_few_messages():
+    fleet = Fleet(3, slots=2)
+    fleet.produce(1000, 150)
+    assert fleet.counts["messages"] <= 0.2 * len(fleet.jobs)
+
+
 def test_a_busy_server_is_not_mistaken_for_a_slow_index():
     fleet = Fleet(20, queues=5)
     fleet.claim_seconds = 0.005

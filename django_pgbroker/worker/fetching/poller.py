@@ -99,6 +99,11 @@ class Poll(NamedTuple):
         return array_of_integers(0 if each in self.skipped_type_ids else each for each in known)
 
     @property
+    def takes_first(self) -> bool:
+        """Whether a shortcut may take the first of several jobs, because that is all of this responder's share."""
+        return self.share is not None and self.batch == 1
+
+    @property
     def covers_queue(self) -> bool:
         """Whether the poll can find any due job: it looks for scheduled jobs and claims without a lower bound."""
         return self.start.is_head and self.promote_lower_bound is not None and not self.share
@@ -334,7 +339,9 @@ class QueuePoller:
         elif poll.shortcut is Shortcut.SUCCESSORS:
             self._await_successors(now)
         else:
-            self.learn(poll, claims, None, now)
+            self.learn(poll, [claims[0]._replace(left_behind=0)], None, now)
+            if claims[0].left_behind:
+                self.schedule.expect_more(now)
             if not poll.share:  # Otherwise a standby check comes sooner.
                 self.expect(now + LOOKAHEAD_SECONDS)
 

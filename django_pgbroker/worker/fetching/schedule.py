@@ -68,6 +68,10 @@ class PollSchedule:
         """Make sure that some worker polls when a job becomes due."""
         self.plan_claim(due_at)
 
+    def expect_more(self, now: float) -> None:
+        """Record that a claim of one job has seen others, which nobody has counted."""
+        self.plan_claim(now)
+
     def expect_share(self, share: Share, now: float) -> None:
         """Claim without a check."""
         self.set_claim(now)

@@ -66,6 +66,8 @@ class SharedSchedule(PollSchedule):
         #: The share to claim next, what the last one left for the other workers, and when.
         self._share = self._left = Share(0)
         self._left_at = math.inf
+        #: The smallest share. It is 0 once the responder has taken a job ahead of its check.
+        self._min_jobs = 1
         #: For a stream: how many jobs the last response found, and when to claim again.
         self._usual_jobs, self._follows_at = 0, math.inf
         #: The next due time: as this worker has learned it, as all workers know it, and again if this worker responds.
@@ -114,6 +116,10 @@ class SharedSchedule(PollSchedule):
         self._due_at = min(self._due_at, due_at)
         self._stand_by(due_at)
 
+    def expect_more(self, now: float) -> None:
+        self.assign(State.RESPONDING, now)
+        self._min_jobs = 0
+
     def expect_share(self, share: Share, now: float) -> None:
         if self.state is State.STANDBY:
             self.state, self._share = State.CLAIMING, share
@@ -141,7 +147,7 @@ class SharedSchedule(PollSchedule):
         self._stand_by(now)
 
     def clear_role(self) -> None:
-        self.state, self._share, self.is_woken = State.STANDBY, Share(0), False
+        self.state, self._share, self.is_woken, self._min_jobs = State.STANDBY, Share(0), False, 1
 
     def _stand_by(self, since: float) -> None:
         self._check_at = min(self._check_at, since + self._standby_seconds)
@@ -149,7 +155,7 @@ class SharedSchedule(PollSchedule):
     # -------------------------------------------------------------------------------------------- polls
 
     def learn_check(self, jobs: int, since: float, now: float, *, held: int, jitter: float) -> None:
-        state, assigned = self.state, self._share.jobs
+        state, assigned, min_jobs = self.state, self._share.jobs, self._min_jobs
         self.clear_role()
         self._plan_check(now, jitter)
         if state is State.RESPONDING:
@@ -167,7 +173,10 @@ class SharedSchedule(PollSchedule):
             self._left_at = min(self._left_at, now) if jobs > assigned else math.inf
         else:
             even = math.ceil((jobs + held) / (1 + self._count_others())) - held
-            self.expect_share(Share(min(max(even, assigned, 1), jobs), jobs, state is State.STANDBY), now)
+            if own := min(max(even, assigned, min_jobs), jobs):
+                self.expect_share(Share(own, jobs, state is State.STANDBY), now)
+            else:
+                self._left = Share(jobs)
         self._check_at = min(self._check_at, self._left_at + GRACE_SECONDS)
 
     def begin_claim(self, now: float, *, skips_check: bool = False) -> Share | None:
