@@ -105,7 +105,7 @@ class PgBrokerBackend(BaseTaskBackend):
             )
         options, headers = _read_options(task, declaration.task), write_header(task, self.alias, positional)
         job = prepare_job(job_type, arguments, options, None, own_headers=headers)
-        stored = run_pipeline([job._replace(needs_time=True)])
+        stored = run_pipeline([job._replace(needs_time=True)], is_project_call=True)
         handle: JobHandle = JobHandle(stored.ids[0], job.using, bool(stored.duplicates))
         warn_if_undiscovered(task)
         if handle.is_duplicate and (original := read_history(handle)):

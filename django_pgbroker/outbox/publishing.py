@@ -63,7 +63,8 @@ def store_message(target: Destination, payload: object, key: str | None = None, 
     arguments = {"message_id": str(uuid4()), "payload": payload, "key": key}
     headers = {} if key is None else {SEQUENCE_HEADER: f"{job_type.name}:{key}"}
     try:
-        return enqueue_jobs([prepare_job(job_type, arguments, _OPTIONS, using, own_headers=headers)])[0]
+        job = prepare_job(job_type, arguments, _OPTIONS, using, own_headers=headers)
+        return enqueue_jobs([job], is_project_call=True)[0]
     except SynchronousOnlyOperation:
         raise SynchronousOnlyOperation("publish() can't run in async code. Use 'await outbox.apublish(...)'.") from None
 

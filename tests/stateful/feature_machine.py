@@ -15,6 +15,9 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from itertools import count
 
+from django.conf import settings
+from django.db import transaction
+from django.test import override_settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
@@ -55,6 +58,7 @@ STEPS = {
     "pause_or_resume": (1, st.sampled_from(QUEUES), types.mostly(False, True)),
     "hold_or_release": (1, types.numbers, types.mostly(False, True)),
     "deploy": (1, types.numbers, flags, flags),
+    "use_transactions": (1, st.sampled_from([False, True, None])),
 }
 _STRATEGIES = {name: st.tuples(st.just(name), *arguments) for name, (_, *arguments) in STEPS.items()}
 steps = st.sampled_from([name for name, (weight, *_) in STEPS.items() for _ in range(weight)]).flatmap(_STRATEGIES.get)
@@ -108,7 +112,7 @@ class FeatureHistories(RuleBasedStateMachine):
         self.paused, self.held = set(), set()
         self.now, self.steps, self.calls = 0, count(), []
         self.origin = datetime.now(UTC).replace(microsecond=0)
-        self.act = None
+        self.act = self.savepoints = None
         self.pass_time(0, maintains=False)
 
     @initialize(kinds=types.kind_pairs, calls=call_lists)
@@ -125,7 +129,20 @@ class FeatureHistories(RuleBasedStateMachine):
 
     # ------------------------------------------------------------------------------------------------ producers
 
+    def use_transactions(self, savepoints):
+        """Enqueue in transactions with this value of ENQUEUE_SAVEPOINTS, or with ``None``, outside them."""
+        self.savepoints = savepoints
+
     def enqueue(self, calls, *, inherits_tenant=False):
+        if self.savepoints is None:
+            return self._enqueue(calls, inherits_tenant)
+        options = {**settings.PGBROKER, "ENQUEUE_SAVEPOINTS": self.savepoints}
+        with override_settings(PGBROKER=options), transaction.atomic():
+            self._enqueue(calls, inherits_tenant)
+            assert not transaction.get_rollback(), "a refusal spoiled the transaction"
+        return None
+
+    def _enqueue(self, calls, inherits_tenant):
         tags = [f"call:{next(self.steps)}" for _ in calls]
         try:
             with warnings.catch_warnings(record=True) as warned:

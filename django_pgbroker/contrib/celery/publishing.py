@@ -101,7 +101,7 @@ def _choose_queue(celery_queue: str, job_type: JobType) -> str | None:
 
 def _enqueue(message: TaskMessage) -> None:
     job = prepare_task(message, knows_queues=load_default_name())
-    run_pipeline([job])
+    run_pipeline([job], is_project_call=True)
     remember_until_commit(message.task_id, job.using)
 
 

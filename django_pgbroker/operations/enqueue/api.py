@@ -124,10 +124,10 @@ def require_dict(arguments: object) -> Mapping[str, object]:
 
 def store_job(job_type: JobType, arguments: Mapping[str, object], options: JobOptions, using: str | None) -> JobHandle:
     """Enqueue one job whose arguments are already bound."""
-    return enqueue_jobs([prepare_job(job_type, arguments, options, using)])[0]
+    return enqueue_jobs([prepare_job(job_type, arguments, options, using)], is_project_call=True)[0]
 
 
-def enqueue_jobs(jobs: Sequence[NewJob]) -> list[JobHandle]:
+def enqueue_jobs(jobs: Sequence[NewJob], *, is_project_call: bool = False) -> list[JobHandle]:
     """Enqueue prepared jobs, all or none, and return their handles in order."""
-    ids, duplicates, *_ = run_pipeline(jobs)
+    ids, duplicates, *_ = run_pipeline(jobs, is_project_call=is_project_call)
     return [JobHandle(job_id, jobs[0].using, position in duplicates) for position, job_id in enumerate(ids)]

@@ -78,4 +78,4 @@ def enqueue_each[T](items: Iterable[T], prepare: Callable[[int, T], NewJob]) -> 
         jobs.append(job)
     if len({job.using for job in jobs}) > 1:
         jobs = [job._replace(using=get_settings().database) for job in jobs]
-    return enqueue_jobs(jobs)
+    return enqueue_jobs(jobs, is_project_call=True)

@@ -1,8 +1,9 @@
 """Store prepared jobs in the caller's transaction, then notify workers. ``store_jobs()`` lists the steps."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from contextvars import ContextVar
+from functools import partial
 
 from django.core.exceptions import SynchronousOnlyOperation
 from django.db import DatabaseError, IntegrityError, InterfaceError, InternalError, OperationalError, transaction
@@ -17,6 +18,7 @@ from django_pgbroker.operations.enqueue.insert import insert_new_jobs
 from django_pgbroker.operations.enqueue.notifying import NotifyingGateway
 from django_pgbroker.operations.enqueue.offload import replace_oversize, write_files
 from django_pgbroker.operations.enqueue.routing import route
+from django_pgbroker.operations.enqueue.savepoints import UnguardedGateway, count_savepoint
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.names import create_missing_names
 from django_pgbroker.runtime.notifier import notify_on_commit
@@ -41,10 +43,11 @@ _committing_with_receivers: ContextVar[str | None] = ContextVar("pgbroker_commit
 
 
 def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
-    """Store all jobs that are not duplicates, or none. An error leaves the caller's transaction usable.
+    """Store all jobs that are not duplicates, or none.
 
     A plain enqueue only needs step 5, which is one statement. Every other step is skipped unless a job or a setting
-    asks for it.
+    asks for it. An error leaves the caller's transaction usable, except for a database error in an
+    ``UnguardedGateway``.
     """
     settings = get_settings()
     has_keys, has_tags = any(job.keys for job in jobs), any(job.tags for job in jobs)
@@ -59,7 +62,7 @@ def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
         return stored
 
     writes_other_rows = has_keys or has_tags or bool(files) or any(demand.period for demand in demands)
-    with gateway.all_or_nothing(read_committed=True) if writes_other_rows else _NO_CONTEXT:
+    with _keep_together(gateway, jobs, has_files=bool(files)) if writes_other_rows else _NO_CONTEXT:
         # 3. Lock the idempotency, unique and debounce keys, and find the duplicates.
         deduplicator = Deduplicator(gateway, jobs) if has_keys else None
         new = deduplicator.new if deduplicator else jobs
@@ -87,36 +90,51 @@ def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
     return stored
 
 
-def run_pipeline(jobs: Sequence[NewJob]) -> Stored:
+def _keep_together(gateway: CallerGateway, jobs: Sequence[NewJob], *, has_files: bool) -> AbstractContextManager[None]:
+    """A key, a dependency or a storage can refuse jobs after the first write, so those always need a savepoint."""
+    if isinstance(gateway, UnguardedGateway) and not has_files and not any(job.keys or job.links for job in jobs):
+        return gateway.all_or_rollback()
+    return gateway.all_or_nothing(read_committed=True)
+
+
+def run_pipeline(jobs: Sequence[NewJob], *, is_project_call: bool = False) -> Stored:
     """Store all jobs or none in the database of the first, inside a trace span if tracing is on."""
     if not jobs:
         return Stored([])
-    tracer = find_tracer()
-    return tracer.send(jobs, store_as_tenants) if tracer else store_as_tenants(jobs)
+    if tracer := find_tracer():
+        return tracer.send(jobs, partial(store_as_tenants, is_project_call=is_project_call))
+    return store_as_tenants(jobs, is_project_call=is_project_call)
 
 
-def store_as_tenants(jobs: Sequence[NewJob]) -> Stored:
-    """Call ``store_jobs()`` with the jobs' tenants active, then ``notify()``. The jobs keep their trace context."""
+def store_as_tenants(jobs: Sequence[NewJob], *, is_project_call: bool = False) -> Stored:
+    """Call ``store_jobs()`` with the jobs' tenants active, then ``notify()``. The jobs keep their trace context.
+
+    ``ENQUEUE_SAVEPOINTS`` only applies with ``is_project_call``, because our own callers can continue after an error.
+    """
     settings = get_settings()
     tenants = tuple(sorted({job.spec.tenant for job in jobs})) if settings.tenancy else ()
     # Code that is unaware of tenants, such as a third-party app, must still be able to enqueue.
     with unless_active(Scope(tenants)) if tenants else _NO_CONTEXT:
         for name in tenants:
             require_tenant(name)
+        gateway = None
         try:
             if settings.inline:
                 return _store_inline(jobs)
             gateway = open_table_gateway(jobs[0].using)
             if settings.has_several_databases:
                 jobs = [route(job, gateway.alias) for job in jobs]
-            gateway = NotifyingGateway(gateway, jobs[0].spec.queue)
+            is_unguarded = is_project_call and not settings.enqueue_savepoints and gateway.is_in_transaction
+            gateway = (UnguardedGateway if is_unguarded else NotifyingGateway)(gateway, jobs[0].spec.queue)
             stored = store_jobs(gateway, jobs)
         except SynchronousOnlyOperation as error:
             name = "aenqueue" if jobs[0].item is None else "aenqueue_many"
             raise SynchronousOnlyOperation(f"{error} In async code, use 'await {name}(...)'.") from error
-        except BrokerDatabaseError:
-            raise
         except (DatabaseError, InterfaceError) as error:
+            if isinstance(gateway, UnguardedGateway):
+                gateway.mark_for_rollback()
+            if isinstance(error, BrokerDatabaseError):
+                raise
             subject = f"a job of type {jobs[0].spec.job_type!r}" if len(jobs) == 1 else f"{len(jobs):,} jobs"
             where = f" in database {jobs[0].using!r}" if settings.has_several_databases else ""
             raise wrap_database_error(error, f"enqueue {subject}{where}") from error
@@ -125,6 +143,8 @@ def store_as_tenants(jobs: Sequence[NewJob]) -> Stored:
             new = [position for position in range(len(jobs)) if position not in stored.duplicates]
             jobs, ids = [jobs[position] for position in new], [ids[position] for position in new]
         notify(gateway, jobs, ids, stored.changed_queues, gateway.notified)
+    if is_project_call:
+        count_savepoint(gateway)
     return stored
 
 
