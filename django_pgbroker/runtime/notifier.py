@@ -2,7 +2,7 @@
 
 A NOTIFY inside the transaction would serialize all commits in the database, so the caller sends it after the commit.
 That costs a round trip. A process that enqueues often leaves it to a thread, which sends on a worker's shared
-connection or on its own, and at a limited rate if the process enqueues very often. If a notification is lost, workers
+connection or on its own, and at a limited rate if the database receives many jobs. If a notification is lost, workers
 find the job at their next poll.
 """
 
@@ -35,8 +35,9 @@ WINDOW_SECONDS = 0.03
 BURST = 4
 #: Callers notify on their own connections until the process is this many notifications ahead of one per window.
 DIRECT_BURST = 100
-#: Their notifications are *prompt*, and don't wait for the window, until they are as many ahead of one in this time.
-PROMPT_SECONDS = 0.005
+#: After that, theirs are *prompt*, and don't wait for the window, until all processes together are as many jobs ahead
+#: of one in this time.
+PROMPT_SECONDS = 1 / 150
 #: The thread closes its connections after ``IDLE_SECONDS``. In tests, they would block the final DROP DATABASE.
 IDLE_SECONDS_IN_TESTS = 0.5
 _PAUSE_AFTER_ERROR_SECONDS = 1.0
@@ -67,6 +68,8 @@ class Notifier:
         #: When each queue's allowance is a full burst again.
         self._refilled_at: dict[Notification, float] = {}
         self._quiet_at = self._prompt_at = 0.0
+        #: By alias, the ID of this process's latest job.
+        self._job_ids: dict[str, int] = {}
         self._is_running = False
         self._is_sending = False
         self._is_closing = False
@@ -93,6 +96,11 @@ class Notifier:
         now = time.monotonic()
         self._prompt_at = _spend(self._prompt_at, now, DIRECT_BURST + BURST, PROMPT_SECONDS)
         return self._prompt_at <= now + DIRECT_BURST * PROMPT_SECONDS
+
+    def count_other_jobs(self, alias: str, job_id: int) -> None:
+        others, self._job_ids[alias] = job_id - self._job_ids.get(alias, job_id) - 1, job_id
+        if others > 0:
+            self._prompt_at = _spend(self._prompt_at, time.monotonic(), DIRECT_BURST + BURST, PROMPT_SECONDS, others)
 
     def _due_at(self, notification: Notification) -> float:
         if self._waiting.get(notification):
@@ -172,8 +180,8 @@ class Notifier:
             return should_exit
 
 
-def _spend(refilled_at: float, now: float, burst: int, seconds: float) -> float:
-    return min(max(refilled_at, now) + seconds, now + burst * seconds)
+def _spend(refilled_at: float, now: float, burst: int, seconds: float, count: int = 1) -> float:
+    return min(max(refilled_at, now) + count * seconds, now + burst * seconds)
 
 
 def notify_workers(alias: str, queue: str, connection: BaseDatabaseWrapper | None = None) -> None:
@@ -205,6 +213,11 @@ def may_notify(gateway: CallerGateway, queue: str) -> bool:
 def record_notification(gateway: CallerGateway, queue: str) -> None:
     """Count the caller's own notification against the rate limit."""
     _notifier.record(Notification(_identify(gateway.alias, gateway.connection), queue))
+
+
+def record_job_id(alias: str, job_id: int) -> None:
+    """Pass the last ID of each insert. The gap since the previous one shows how many jobs all processes have added."""
+    _notifier.count_other_jobs(alias, job_id)
 
 
 def share_connections() -> None:

@@ -71,6 +71,7 @@ def listener(broker_database, monkeypatch):
     monkeypatch.setattr(notifier._notifier, "_refilled_at", {})
     monkeypatch.setattr(notifier._notifier, "_quiet_at", 0.0)
     monkeypatch.setattr(notifier._notifier, "_prompt_at", 0.0)
+    monkeypatch.setattr(notifier._notifier, "_job_ids", {})
     connection.ensure_connection()
     with open_connection("default", "test listener") as own:
         yield WakeListener(own)
@@ -205,7 +206,8 @@ def test_inserts_share_the_rate_limit_and_a_quiet_queue_does_not_wait(listener, 
     assert listener.receive_all() == [*["default"] * BURST, "quiet", "default"]
 
 
-def test_only_a_very_frequent_caller_waits_for_the_window(listener, monkeypatch):
+@pytest.mark.parametrize("cause", ["own calls", "jobs of others"])
+def test_a_frequent_caller_only_waits_for_the_window_at_a_high_rate(listener, monkeypatch, cause):
     """The clock stands still between calls, so a notification that waits for its window would never arrive."""
     clock = SimpleNamespace(now=1.0, monotonic=lambda: clock.now, sleep=time.sleep)
     is_own = []
@@ -216,9 +218,14 @@ def test_only_a_very_frequent_caller_waits_for_the_window(listener, monkeypatch)
             notify_on_commit("default", "default")
             [received] = listener.own.notifies(timeout=30, stop_after=1)
             is_own.append(received.pid == connection.connection.info.backend_pid)
-        for _ in range(2 * notifier.DIRECT_BURST):
-            notifier._notifier.is_prompt()
-        notify_on_commit("default", "default")
+        if cause == "own calls":
+            for _ in range(2 * notifier.DIRECT_BURST):
+                notifier._notifier.is_prompt()
+        else:
+            work.enqueue()
+            assert flush_notifications(30)
+            listener.own.execute("select pgbroker.enqueue('tests.announcer.work') from generate_series(1, 200)")
+        work.enqueue()
         assert not flush_notifications(0.05)
 
     assert all(is_own[:100])

@@ -21,7 +21,7 @@ from django_pgbroker.operations.enqueue.routing import route
 from django_pgbroker.operations.enqueue.savepoints import UnguardedGateway, count_savepoint
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.names import create_missing_names
-from django_pgbroker.runtime.notifier import notify_on_commit
+from django_pgbroker.runtime.notifier import notify_on_commit, record_job_id
 from django_pgbroker.runtime.tracing import find_tracer
 from django_pgbroker.signals import job_enqueued
 from django_pgbroker.store.enqueue import insert_tagged_job
@@ -157,6 +157,8 @@ def notify(
 ) -> None:
     """Send ``job_enqueued`` now, and wake the workers of the jobs and of ``queues`` when the caller commits."""
     if get_settings().listen:
+        if ids:
+            record_job_id(gateway.alias, ids[-1])
         for queue in ({job.spec.queue for job in jobs} - {notified}).union(queues):
             notify_on_commit(gateway.alias, queue, gateway.connection)
     send_job_enqueued(gateway.alias, jobs, ids)
