@@ -30,7 +30,7 @@ _COLLECT_SECONDS = 0.02
 #: After this many notifications at shorter intervals on average, successes wait this long for the next one. They then
 #: share a commit with its claim.
 _STEADY_NOTIFICATIONS = 8
-_SHARE_SECONDS = 0.04
+_SHARE_SECONDS = 0.02
 
 
 class Pacer:

@@ -111,7 +111,7 @@ def test_job_of_a_handler_does_not_wait_for_its_notification(declare, start_idle
             notifier.notify_workers("default", "default")
 
     unsent = notifier.Notifier()
-    monkeypatch.setattr(unsent, "add", unsent._waiting.add)
+    monkeypatch.setattr(unsent, "add", lambda notification, **_: unsent._waiting.setdefault(notification, False))
     monkeypatch.setattr(notifier, "_notifier", unsent)
     running = start_idle()
     count_down.enqueue(number=3)
