@@ -18,22 +18,22 @@ gate as materialized (
 
 
 -- name: claim_only_job
--- purpose: lease a queue's only job, or with takes_first its first, if no scheduled job is about to be due
+-- purpose: lease a queue's only job, or with takes_first the first of two, if no scheduled job is about to be due
 -- params:  queue_id bigint, job_type_ids bigint[], lease_seconds float8, worker_id bigint, registration text,
 --          versions bigint[], most_suspicion bigint (all as for claim_jobs), due_from float8 (an epoch time),
 --          due_seconds float8 (how far to look ahead), takes_first boolean (ignored in a fair queue)
--- returns: a ClaimedJob whose left_behind is 1 if another job of these types is pending, or no row
+-- returns: a ClaimedJob whose left_behind is 1 if this worker could take another, or no row
 -- moves:   pending -> running
 -- locks:   one job row, skipping locked rows; never waits
 -- index:   job_claim, job_due
--- The other job isn't locked, because it may have its own responder, which would skip it.
+-- The other job isn't locked, because it may have its own responder, which would skip it. More jobs are a burst.
 with {{ shortcut_gate }},
 other as materialized (
     select id
     from pgbroker.job
-    where queue_id = %(queue_id)s::bigint and state = {{ job.pending }} and job_type_id = any (%(job_type_ids)s::bigint[])
+    where {{ is_claimable({{ payload_version }}) }}
     order by claim_order, id
-    limit 1 offset 1
+    limit 2 offset 1
 ),
 claimed as (
     {{ lease_jobs(
@@ -46,7 +46,7 @@ claimed as (
             for no key update skip locked
         )
         and sequence_id is null and {{ is_ordinary }}
-        and (%(takes_first)s::boolean and fair_tenant_id is null or not exists (select from other))
+        and (select count(*) from other) <= (%(takes_first)s::boolean and fair_tenant_id is null)::int
         and ({{ seconds_to_next_due }} < %(due_seconds)s::float8) is not true,
         pgbroker.clock()
     ) }}

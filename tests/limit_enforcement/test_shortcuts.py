@@ -116,6 +116,20 @@ def test_two_responders_each_take_one_of_two_jobs_in_order(worker, plain, connec
         assert ids(claim_only_job(other, is_responder=True)) == [second.id]
 
 
+def test_a_responder_leaves_a_burst_to_its_check(worker, plain):
+    plain.enqueue_many([{}] * 3)
+
+    assert claim_only_job(worker, is_responder=True) == []
+
+
+def test_a_job_for_newer_code_is_not_a_second_job(worker, plain, rows):
+    plain.enqueue()
+    rows.run("update pgbroker.job_payload set version = 3")
+    handle = plain.enqueue()
+
+    assert [(each.id, each.left_behind) for each in claim_only_job(worker)] == [(handle.id, 0)]
+
+
 def test_a_job_does_not_pass_an_unusual_one(worker, plain, step):
     step.enqueue(), plain.enqueue()
 

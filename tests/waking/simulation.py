@@ -194,9 +194,8 @@ class Worker:
                 job.is_pending = True
             promotion = Promotion(len(due), seconds)
         pending, due, seconds = self._read(poller)
-        if poll.shortcut and (
-            (len(pending) > 1 and not poll.takes_first) or due or (seconds or math.inf) < LOOKAHEAD_SECONDS
-        ):
+        is_due = due or (seconds or math.inf) < LOOKAHEAD_SECONDS
+        if poll.shortcut and (len(pending) > 1 + poll.takes_first or is_due):
             pending = []
         for job in (jobs := pending[: poll.batch]):
             fleet.start(job, self)

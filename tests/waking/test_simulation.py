@@ -46,6 +46,17 @@ def test_jobs_that_arrive_together_do_not_make_their_responders_miss():
     assert fleet.counts["checks"] <= 0.4 * len(fleet.jobs)
 
 
+@pytest.mark.parametrize("workers", [2, 3, 20])
+def test_a_first_job_that_blocks_its_worker_does_not_delay_the_second(workers):
+    fleet = Fleet(workers)
+    fleet.enqueue(2)
+    while not (responder := fleet.jobs[0].worker) or not responder._is_sleeping:
+        fleet.run(0.00005)
+    responder.is_frozen = True
+    fleet.run(1)
+    assert longest_wait(fleet) < 0.1
+
+
 def test_an_overloaded_fleet_sends_few_messages():
     fleet = Fleet(3, slots=2)
     fleet.produce(1000, 150)

@@ -100,7 +100,7 @@ class Poll(NamedTuple):
 
     @property
     def takes_first(self) -> bool:
-        """Whether a shortcut may take the first of several jobs, because that is all of this responder's share."""
+        """Whether a shortcut may take the first of two jobs, because that is all of this responder's share."""
         return self.share is not None and self.batch == 1
 
     @property

@@ -69,7 +69,7 @@ class PollSchedule:
         self.plan_claim(due_at)
 
     def expect_more(self, now: float) -> None:
-        """Record that a claim of one job has seen others, which nobody has counted."""
+        """Record that a claim of one job has left another behind."""
         self.plan_claim(now)
 
     def expect_share(self, share: Share, now: float) -> None:

@@ -98,6 +98,8 @@ class Member:
                     messages.append(Message(Kind.GONE, responder))
                 if requests.jobs:
                     messages.append(Message(Kind.HELP, me, group.id, (requests.jobs,)))
+                if requests.needs_responder:
+                    messages.append(Message(Kind.RESPOND, me, group.id))
                 if requests.timer_seconds:
                     messages.append(Message(Kind.RESPOND, me, group.id, (math.ceil(requests.timer_seconds * 1000),)))
         free = {pool for pool in self._full - busy if _POOLS[pool] in free_pools}

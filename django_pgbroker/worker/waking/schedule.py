@@ -48,6 +48,8 @@ class Requests(NamedTuple):
     jobs: int
     timer_seconds: float | None
     is_late: bool
+    #: Whether a job was left behind, for which the next worker has to respond.
+    needs_responder: bool
 
 
 class SharedSchedule(PollSchedule):
@@ -66,8 +68,7 @@ class SharedSchedule(PollSchedule):
         #: The share to claim next, what the last one left for the other workers, and when.
         self._share = self._left = Share(0)
         self._left_at = math.inf
-        #: The smallest share. It is 0 once the responder has taken a job ahead of its check.
-        self._min_jobs = 1
+        self._needs_responder = False
         #: For a stream: how many jobs the last response found, and when to claim again.
         self._usual_jobs, self._follows_at = 0, math.inf
         #: The next due time: as this worker has learned it, as all workers know it, and again if this worker responds.
@@ -117,8 +118,8 @@ class SharedSchedule(PollSchedule):
         self._stand_by(due_at)
 
     def expect_more(self, now: float) -> None:
-        self.assign(State.RESPONDING, now)
-        self._min_jobs = 0
+        """Don't check for it here: the job that is about to start could block or kill this worker first."""
+        self._needs_responder = True
 
     def expect_share(self, share: Share, now: float) -> None:
         if self.state is State.STANDBY:
@@ -147,7 +148,7 @@ class SharedSchedule(PollSchedule):
         self._stand_by(now)
 
     def clear_role(self) -> None:
-        self.state, self._share, self.is_woken, self._min_jobs = State.STANDBY, Share(0), False, 1
+        self.state, self._share, self.is_woken = State.STANDBY, Share(0), False
 
     def _stand_by(self, since: float) -> None:
         self._check_at = min(self._check_at, since + self._standby_seconds)
@@ -155,7 +156,7 @@ class SharedSchedule(PollSchedule):
     # -------------------------------------------------------------------------------------------- polls
 
     def learn_check(self, jobs: int, since: float, now: float, *, held: int, jitter: float) -> None:
-        state, assigned, min_jobs = self.state, self._share.jobs, self._min_jobs
+        state, assigned = self.state, self._share.jobs
         self.clear_role()
         self._plan_check(now, jitter)
         if state is State.RESPONDING:
@@ -173,10 +174,7 @@ class SharedSchedule(PollSchedule):
             self._left_at = min(self._left_at, now) if jobs > assigned else math.inf
         else:
             even = math.ceil((jobs + held) / (1 + self._count_others())) - held
-            if own := min(max(even, assigned, min_jobs), jobs):
-                self.expect_share(Share(own, jobs, state is State.STANDBY), now)
-            else:
-                self._left = Share(jobs)
+            self.expect_share(Share(min(max(even, assigned, 1), jobs), jobs, state is State.STANDBY), now)
         self._check_at = min(self._check_at, self._left_at + GRACE_SECONDS)
 
     def begin_claim(self, now: float, *, skips_check: bool = False) -> Share | None:
@@ -225,7 +223,8 @@ class SharedSchedule(PollSchedule):
             if due_at < self._timer_at - _TIMER_SECONDS:
                 self.set_timer(due_at, now, is_own=True)  # The message moves it to the next worker.
                 seconds = due_at - now
-        return Requests(jobs, seconds, is_late) if jobs or seconds or is_late else None
+        requests, self._needs_responder = Requests(jobs, seconds, is_late, self._needs_responder), False
+        return requests if any(requests) else None
 
     def _is_notified(self, now: float) -> bool:
         return now - self._notified_at < NOTIFIED_SECONDS
