@@ -174,7 +174,8 @@ def test_tasks_run_while_the_database_hangs_from_the_start_or_later(broker, site
         fleet.stop()
 
     assert DeadLetter.objects.count() == 2
-    assert worker.has_logged("records=51")
+    # The last stall can also hold back the response to the previous commit, whose records then count as unwritten.
+    assert any(worker.has_logged(f"records={count})") for count in range(51, 103))
 
 
 def test_the_recorder_outlives_a_killed_worker_until_it_has_written_everything(site, fleet):
