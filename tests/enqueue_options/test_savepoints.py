@@ -17,6 +17,7 @@ from django_pgbroker import (
     QuotaExceeded,
     RateLimit,
     Unique,
+    chain,
     clone_job,
     job,
     outbox,
@@ -205,6 +206,30 @@ def test_more_than_64_savepoints_are_logged_once(send, configure, list_warnings)
     repeat(send, 66)
     [message] = list_warnings()
     assert mentions(message, "enqueue_many()", "ENQUEUE_SAVEPOINTS")
+
+
+@pytest.mark.parametrize("listens", [True, False])
+def test_the_count_outlasts_an_inner_rollback_but_not_its_transaction(configure, list_warnings, listens):
+    def enqueue_and_roll_back():
+        add.enqueue(1)
+        with transaction.atomic():
+            transaction.set_rollback(True)
+
+    configure(ENQUEUE_SAVEPOINTS=True, LISTEN=listens)
+    for _ in range(2):
+        repeat(enqueue_and_roll_back, 40)
+    assert list_warnings() == []
+
+    repeat(enqueue_and_roll_back, 65)
+    assert len(list_warnings()) == 1
+
+
+def test_workflows_count_but_duplicates_do_not(broker_database, list_warnings):
+    repeat(lambda: add.using(idempotency_key="a").enqueue(1), 66)
+    assert list_warnings() == []
+
+    repeat(chain(add.s(1), add.s(2)).enqueue, 65)
+    assert len(list_warnings()) == 1
 
 
 def test_with_the_setting_only_the_remaining_savepoints_count(configure, list_warnings):

@@ -143,7 +143,7 @@ def store_as_tenants(jobs: Sequence[NewJob], *, is_project_call: bool = False) -
             new = [position for position in range(len(jobs)) if position not in stored.duplicates]
             jobs, ids = [jobs[position] for position in new], [ids[position] for position in new]
         notify(gateway, jobs, ids, stored.changed_queues, gateway.notified)
-    if is_project_call:
+    if is_project_call and (ids or stored.changed_queues):
         count_savepoint(gateway)
     return stored
 

@@ -14,7 +14,7 @@ from django_pgbroker.store.gateway import CallerGateway, Params, Row
 #: PostgreSQL caches this many subtransactions per session. With more, every other session has to look them up.
 _CACHED_SAVEPOINTS = 64
 
-#: A connection's attribute for its list of commit callbacks, which identifies the transaction, and the count.
+#: A connection's attribute for an object that identifies its transaction, and the count.
 _COUNT = "pgbroker_savepoints"
 
 _has_warned = False
@@ -53,26 +53,30 @@ class UnguardedGateway(NotifyingGateway):
 
 
 def count_savepoint(gateway: CallerGateway) -> None:
-    """Call this after each call. Only a transaction that ``atomic()`` has begun can be told from the next one."""
+    """Call this after each call that wrote. Only a transaction that ``atomic()`` began can be told from the next."""
     global _has_warned  # noqa: PLW0603
     connection = gateway.connection
-    if _has_warned or not transaction_block(connection):
+    if _has_warned or not transaction_block(connection) or are_tests_running():
         return
     if isinstance(gateway, UnguardedGateway) and not gateway.has_savepoint:
         return
-    callbacks, count = vars(connection).get(_COUNT, (None, 0))
-    count = count + 1 if callbacks is commit_callbacks(connection) else 1
-    vars(connection)[_COUNT] = commit_callbacks(connection), count
-    if count > _CACHED_SAVEPOINTS and not are_tests_running():
+    if not commit_callbacks(connection):
+        transaction.on_commit(_do_nothing, gateway.alias)
+    # Each callback has its own set of savepoints. Unlike the list, that outlasts the rollback of a later savepoint.
+    first, *_ = commit_callbacks(connection)[0]
+    known, count = vars(connection).get(_COUNT, (None, 0))
+    count = count + 1 if first is known else 1
+    vars(connection)[_COUNT] = first, count
+    if count > _CACHED_SAVEPOINTS:
         _has_warned = True
-        advice = (
-            "or commit more often. PGBROKER['ENQUEUE_SAVEPOINTS'] only applies to plain jobs."
-            if isinstance(gateway, UnguardedGateway)
-            else "or set PGBROKER['ENQUEUE_SAVEPOINTS'] to False."
-        )
         telemetry.warning(
             "enqueue.many_savepoints",
             f"This transaction has made over {_CACHED_SAVEPOINTS} calls that enqueue, each in a savepoint. Until it "
-            f"ends, PostgreSQL slows down queries in other sessions. Use enqueue_many(), {advice}",
+            "ends, PostgreSQL slows down queries in other sessions. Use enqueue_many(), or commit more often. For "
+            "plain jobs, you can also set PGBROKER['ENQUEUE_SAVEPOINTS'] to False.",
             database=gateway.alias,
         )
+
+
+def _do_nothing() -> None:
+    pass

@@ -18,6 +18,7 @@ from django_pgbroker.operations.enqueue.api import enqueue_jobs
 from django_pgbroker.operations.enqueue.pipeline import committing_with_receivers
 from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_options
 from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
+from django_pgbroker.operations.enqueue.savepoints import count_savepoint
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.signatures import Chainable, Signature, reject_deduplication, show_step
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
@@ -300,7 +301,10 @@ def _store_all(step: Step, using: str | None) -> Tail:
     is_one_call = isinstance(step, Chain) and all(isinstance(each, Signature) for each in step.steps)
     gateway = open_caller_gateway(alias)
     with committing_with_receivers(gateway) if is_one_call else gateway.all_or_nothing():
-        return _WorkflowWriter(alias).store(step)
+        tail = _WorkflowWriter(alias).store(step)
+    if not get_settings().inline:
+        count_savepoint(gateway)
+    return tail
 
 
 @dataclass(frozen=True)
