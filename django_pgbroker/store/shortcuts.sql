@@ -28,12 +28,12 @@ gate as materialized (
 -- index:   job_claim, job_due
 -- The other job isn't locked, because it may have its own responder, which would skip it. More jobs are a burst.
 with {{ shortcut_gate }},
-other as materialized (
+waiting as materialized (
     select id
     from pgbroker.job
     where {{ is_claimable({{ payload_version }}) }}
     order by claim_order, id
-    limit 2 offset 1
+    limit 3
 ),
 claimed as (
     {{ lease_jobs(
@@ -46,12 +46,12 @@ claimed as (
             for no key update skip locked
         )
         and sequence_id is null and {{ is_ordinary }}
-        and (select count(*) from other) <= (%(takes_first)s::boolean and fair_tenant_id is null)::int
+        and (select count(*) from waiting) <= 1 + (%(takes_first)s::boolean and fair_tenant_id is null)::int
         and ({{ seconds_to_next_due }} < %(due_seconds)s::float8) is not true,
         pgbroker.clock()
     ) }}
 )
-{{ claimed_jobs((select count(*) from other), null, null) }};
+{{ claimed_jobs((select count(*) - 1 from waiting), null, null) }};
 
 
 -- name: claim_successors
