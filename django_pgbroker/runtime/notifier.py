@@ -35,8 +35,8 @@ WINDOW_SECONDS = 0.03
 BURST = 4
 #: Callers notify on their own connections until the process is this many notifications ahead of one per window.
 DIRECT_BURST = 100
-#: After that, theirs are *prompt*, and don't wait for the window, until all processes together are as many jobs ahead
-#: of one in this time.
+#: The thread sends a caller's notification without delay while all producers together enqueue at most one job in this
+#: time, apart from bursts. At higher rates, a notification for each job would overload the listeners.
 PROMPT_SECONDS = 1 / 150
 #: The thread closes its connections after ``IDLE_SECONDS``. In tests, they would block the final DROP DATABASE.
 IDLE_SECONDS_IN_TESTS = 0.5

@@ -8,6 +8,7 @@ from django.db import connection, transaction
 from django.db.transaction import TransactionManagementError
 
 from django_pgbroker import (
+    BrokerDatabaseError,
     DependencyRefused,
     DuplicateJob,
     EnqueueConflict,
@@ -132,7 +133,7 @@ def test_our_own_callers_can_continue_after_a_database_error(configure):
     configure()
     job = prepare_job(add, {"left": 1}, add.using().options, None)
     with transaction.atomic():
-        with pytest.raises(pipeline.BrokerDatabaseError):
+        with pytest.raises(BrokerDatabaseError):
             enqueue_jobs([job._replace(arguments='{"left": 1e400000}')])
         enqueue_jobs([job])
 
