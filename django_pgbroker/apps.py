@@ -23,7 +23,7 @@ from django_pgbroker.domain.destinations import OWN_BROKER
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.names import OUTBOX_QUEUE
 from django_pgbroker.lazy import lazy_function
-from django_pgbroker.runtime import tenant_cursors
+from django_pgbroker.runtime.db import tenant_cursors
 from django_pgbroker.runtime.discovery import discover
 
 _reconcile_schema = lazy_function("django_pgbroker.migrations._hooks.reconcile_schema")

@@ -1,4 +1,4 @@
-"""The tenants that the current code acts for. ``runtime.tenant_cursors`` passes them on to PostgreSQL."""
+"""The tenants that the current code acts for. ``runtime.db.tenant_cursors`` passes them on to PostgreSQL."""
 
 from contextlib import AbstractContextManager
 from contextvars import ContextVar, Token

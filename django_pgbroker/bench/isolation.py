@@ -24,7 +24,7 @@ from django_pgbroker.bench.workers import WorkerProcess, read_pipe, start_worker
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.enqueue.api import enqueue
-from django_pgbroker.runtime.notifier import notify_workers
+from django_pgbroker.runtime.db.notifier import notify_workers
 from django_pgbroker.store.gateway import Gateway
 
 BACKLOGS = ("tenant", "full-key", "parked")

@@ -15,7 +15,7 @@ from django_pgbroker.bench.worker_process import WorkerConfig
 from django_pgbroker.bench.workers import WorkerProcess, read_pipe, start_workers
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.operations.enqueue.api import enqueue
-from django_pgbroker.runtime.notifier import close_notifier
+from django_pgbroker.runtime.db.notifier import close_notifier
 from django_pgbroker.store.gateway import Gateway
 
 #: Factors of the mean gap. The default of 70 ms gives 20 to 120 ms.

@@ -18,9 +18,9 @@ from django_pgbroker.bench.report import BenchError
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.registry import JobType, registry
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
+from django_pgbroker.runtime.db.notifier import close_notifier
 from django_pgbroker.runtime.names import declare_names
-from django_pgbroker.runtime.notifier import close_notifier
 from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.names import find_job_type_ids, find_queue_ids

@@ -12,7 +12,7 @@ from django_pgbroker.bench.worker_process import WorkerConfig
 from django_pgbroker.bench.workers import start_workers, wait_until_completed
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.operations.actions.queues import pause_queue, resume_queue
-from django_pgbroker.runtime.notifier import notify_workers
+from django_pgbroker.runtime.db.notifier import notify_workers
 from django_pgbroker.store.gateway import Gateway
 
 #: The number of jobs in a chain.

@@ -13,8 +13,8 @@ from django.core.signals import got_request_exception
 from django.db import DEFAULT_DB_ALIAS, Error, connections
 
 from django_pgbroker.runtime.clocks import BackoffTimer
-from django_pgbroker.runtime.connections import is_out_of_connections
-from django_pgbroker.runtime.shared_sessions import read_limits
+from django_pgbroker.runtime.db.connections import is_out_of_connections
+from django_pgbroker.runtime.db.shared_sessions import read_limits
 
 #: How long a request waits for the server to have a free connection.
 WAIT_SECONDS = 5.0

@@ -37,9 +37,9 @@ from django_pgbroker.worker.platforms import find_green_threads, refuse_windows
 _elected = lazy_function("django_pgbroker.in_process.election.elected")
 _make_workers = lazy_function("django_pgbroker.in_process.runner.InProcessWorkers")
 _make_connection_wait = lazy_function("django_pgbroker.in_process.connections.ConnectionWait")
-_protect_forks = lazy_function("django_pgbroker.runtime.forks.protect_forks")
-_add_network_timeouts = lazy_function("django_pgbroker.runtime.network_timeouts.add_network_timeouts")
-_share_connections = lazy_function("django_pgbroker.runtime.notifier.share_connections")
+_protect_forks = lazy_function("django_pgbroker.runtime.db.forks.protect_forks")
+_add_network_timeouts = lazy_function("django_pgbroker.runtime.db.network_timeouts.add_network_timeouts")
+_share_connections = lazy_function("django_pgbroker.runtime.db.notifier.share_connections")
 
 #: How long the reloader's parent process waits for the server to exit.
 _EXIT_SECONDS = 10.0

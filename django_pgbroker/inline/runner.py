@@ -19,7 +19,7 @@ from django_pgbroker.inline.executor import InlineExecutor
 from django_pgbroker.inline.memory import Job, Memory, Node, find_memory, lock, now
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.registry import JobType, registry
-from django_pgbroker.runtime.django_connections import leave_tenant_schema
+from django_pgbroker.runtime.db.django_connections import leave_tenant_schema
 from django_pgbroker.runtime.django_internals import (
     are_tests_running,
     atomic_blocks,

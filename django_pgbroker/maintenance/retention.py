@@ -23,7 +23,7 @@ from django_pgbroker.maintenance.tenant_retention import (
     describe_work,
 )
 from django_pgbroker.plugins import load_drop_hook
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.runtime.payloads import delete_file, list_files
 from django_pgbroker.store.database_roles import require_worker_access
 from django_pgbroker.store.gateway import Gateway

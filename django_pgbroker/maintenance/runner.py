@@ -16,8 +16,8 @@ from django_pgbroker import telemetry
 from django_pgbroker.maintenance.base import GracePeriod, MaintenanceTask, TickResult
 from django_pgbroker.maintenance.timing import TaskTimer, WorkCheck
 from django_pgbroker.runtime.clocks import BackoffTimer
-from django_pgbroker.runtime.connections import open_gateway, require_primary
-from django_pgbroker.runtime.notifier import notify_breakers, notify_workers
+from django_pgbroker.runtime.db.connections import open_gateway, require_primary
+from django_pgbroker.runtime.db.notifier import notify_breakers, notify_workers
 from django_pgbroker.runtime.tracing import untraced
 from django_pgbroker.store.errors import is_read_only
 from django_pgbroker.store.gateway import Gateway

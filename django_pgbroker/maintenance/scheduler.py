@@ -14,7 +14,7 @@ from django_pgbroker.domain.schedules.planning import read_definition
 from django_pgbroker.maintenance.base import OnDemandTask, TickResult
 from django_pgbroker.operations.schedules.scheduler import create_due_occurrences, retry_failed_schedules
 from django_pgbroker.operations.schedules.tick_transaction import FailedSchedule, MissedOccurrences, ScheduleTick
-from django_pgbroker.runtime.django_connections import discard_connection
+from django_pgbroker.runtime.db.django_connections import discard_connection
 from django_pgbroker.runtime.service_calls import service_timeout
 from django_pgbroker.store.errors import is_read_only
 from django_pgbroker.store.gateway import Gateway

@@ -22,8 +22,8 @@ from django_pgbroker.metrics.collectors import (
 )
 from django_pgbroker.metrics.samples import CONTENT_TYPE, Samples
 from django_pgbroker.operations.queries.overview import STALE_AFTER_SECONDS
-from django_pgbroker.runtime.connections import open_session_gateway, open_stateless_gateway
-from django_pgbroker.runtime.pooled_gateway import pooler_of
+from django_pgbroker.runtime.db.connections import open_session_gateway, open_stateless_gateway
+from django_pgbroker.runtime.db.pooled_gateway import pooler_of
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.metrics import QueueMetrics, read_cluster, read_queues, try_exporter_lock
 from django_pgbroker.store.replicas import StaleReplica, log_skipped_replica, wait_for_replica

@@ -12,8 +12,8 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.runtime.django_connections import discard_connection, reset_session, with_assumed_role
-from django_pgbroker.runtime.shared_sessions import can_reset_fully
+from django_pgbroker.runtime.db.django_connections import discard_connection, reset_session, with_assumed_role
+from django_pgbroker.runtime.db.shared_sessions import can_reset_fully
 from django_pgbroker.worker.handlers.context import JobContext
 
 #: Cursors and prepared statements stay, because psycopg would miss them.

@@ -11,9 +11,9 @@ from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, Unk
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.validation import plain
 from django_pgbroker.lazy import lazy_function
-from django_pgbroker.runtime.django_connections import has_open_transaction
+from django_pgbroker.runtime.db.django_connections import has_open_transaction
+from django_pgbroker.runtime.db.interruptions import finish_interrupted_statement
 from django_pgbroker.runtime.django_internals import atomic_blocks, is_test_case_block
-from django_pgbroker.runtime.interruptions import finish_interrupted_statement
 from django_pgbroker.store.gateway import CallerGateway, autocommit
 
 #: Keys of a database's settings, and the connection options that can take their place.

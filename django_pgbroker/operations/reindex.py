@@ -12,9 +12,9 @@ from django.utils import timezone
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.schema_locks import MIGRATE_LOCK, REINDEX_LOCK
-from django_pgbroker.runtime.connections import open_gateway, open_session_gateway
-from django_pgbroker.runtime.pooled_gateway import pooler_of
-from django_pgbroker.runtime.poolers import read_process_id
+from django_pgbroker.runtime.db.connections import open_gateway, open_session_gateway
+from django_pgbroker.runtime.db.pooled_gateway import pooler_of
+from django_pgbroker.runtime.db.poolers import read_process_id
 from django_pgbroker.store import reindex as store
 from django_pgbroker.store.database_health import BLOATED_RATIO, read_hot_indexes
 from django_pgbroker.store.doctor import inspect_server

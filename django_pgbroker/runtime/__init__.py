@@ -1,1 +1,1 @@
-"""Services shared by producers, workers and maintenance: connections, notifications, payloads and signals."""
+"""Services shared by producers, workers and maintenance: connections (``db``), names, payloads and signals."""

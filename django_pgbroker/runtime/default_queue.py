@@ -12,7 +12,7 @@ from psycopg.errors import UndefinedColumn
 from psycopg.pq import TransactionStatus
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.runtime.django_connections import transaction_status
+from django_pgbroker.runtime.db.django_connections import transaction_status
 from django_pgbroker.store.errors import find_sqlstate
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.names import find_celery_name, set_celery_name

@@ -15,9 +15,9 @@ from django_pgbroker.conf import Settings, get_settings
 from django_pgbroker.domain.job_spec import JobSpec
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.db.second_connections import NoSecondConnection, call_on_second_connection
 from django_pgbroker.runtime.django_internals import commit_callbacks
 from django_pgbroker.runtime.lifecycle import names_declared
-from django_pgbroker.runtime.second_connections import NoSecondConnection, call_on_second_connection
 from django_pgbroker.store.errors import BrokerUnavailable, EnqueueConflict, is_lock_timeout, is_transient
 from django_pgbroker.store.gateway import CallerGateway, separate_transaction
 from django_pgbroker.store.names import Names, add_names, add_names_in_savepoint, find_lock_timeout, find_missing_names

@@ -16,7 +16,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.failures.tracebacks import quote_error
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import JobFailure
-from django_pgbroker.runtime.django_connections import has_open_transaction, leave_standby, leave_tenant_schema
+from django_pgbroker.runtime.db.django_connections import has_open_transaction, leave_standby, leave_tenant_schema
 from django_pgbroker.runtime.django_internals import commit_callbacks
 from django_pgbroker.runtime.redaction import redacting
 from django_pgbroker.tenancy import Scoped, scope_of_job

@@ -16,7 +16,7 @@ from django_pgbroker.operations.setup.installation import (
     require_id_range,
     require_installed,
 )
-from django_pgbroker.runtime.network_timeouts import add_network_timeouts
+from django_pgbroker.runtime.db.network_timeouts import add_network_timeouts
 from django_pgbroker.worker.connection_budget import Budget, make_budget
 from django_pgbroker.worker.options import WorkerOptions
 

@@ -27,7 +27,7 @@ from django_pgbroker.operations.schedules.sync import list_declared, sync_edits
 from django_pgbroker.operations.schedules.sync_report import describe_sync
 from django_pgbroker.operations.setup.installation import try_to_sync_schedules
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.connections import describe_error
+from django_pgbroker.runtime.db.connections import describe_error
 from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.worker.options import ALL_QUEUES, WorkerOptions
 

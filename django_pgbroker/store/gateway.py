@@ -108,7 +108,7 @@ class Gateway:
     """Runs named statements on an internal psycopg connection. Errors are psycopg's.
 
     Args:
-        connection: An open connection in autocommit mode, from ``runtime.connections``.
+        connection: An open connection in autocommit mode, from ``runtime.db.connections``.
         alias: The key of ``settings.DATABASES`` that the connection was created from.
     """
 

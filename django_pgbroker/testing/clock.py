@@ -20,7 +20,7 @@ from django_pgbroker.lazy import lazy_function
 from django_pgbroker.models import Schedule
 from django_pgbroker.operations.queries.lookups import read_clock
 from django_pgbroker.operations.schedules.sync import sync_schedules
-from django_pgbroker.runtime.django_connections import transaction_status
+from django_pgbroker.runtime.db.django_connections import transaction_status
 from django_pgbroker.runtime.names import rolling_back_new_names
 from django_pgbroker.testing.database import SharedGateway, require_test_databases
 

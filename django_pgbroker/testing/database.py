@@ -15,8 +15,8 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.jit import execute_without_jit
 from django_pgbroker.operations.setup.installation import require_installed
+from django_pgbroker.runtime.db.local_settings import with_local_settings
 from django_pgbroker.runtime.django_internals import are_tests_running
-from django_pgbroker.runtime.local_settings import with_local_settings
 from django_pgbroker.store.gateway import Gateway, Params, Row, UTCLoader
 from django_pgbroker.store.statement import statement
 

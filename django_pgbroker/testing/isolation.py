@@ -9,7 +9,7 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils import timezone, translation
 
-from django_pgbroker.runtime.django_connections import leave_tenant_schema
+from django_pgbroker.runtime.db.django_connections import leave_tenant_schema
 from django_pgbroker.testing.savepoints import simulate_autocommit
 from django_pgbroker.worker.handlers.hygiene import replace_asyncio_thread
 

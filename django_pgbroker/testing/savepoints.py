@@ -15,7 +15,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.transaction import TransactionManagementError
 from psycopg.pq import TransactionStatus
 
-from django_pgbroker.runtime.django_connections import simulated
+from django_pgbroker.runtime.db.django_connections import simulated
 
 _SAVEPOINT_COMMAND = re.compile(r"\s*(savepoint|release|rollback\s+to)\b", re.IGNORECASE)
 _TRANSACTION_COMMAND = re.compile(r"\s*(begin|start|commit|end|rollback|abort)\b", re.IGNORECASE)

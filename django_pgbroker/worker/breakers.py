@@ -13,9 +13,9 @@ from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob, Suspensions
 from django_pgbroker.domain.states import FAILURES, Outcome, OutcomeCause
+from django_pgbroker.runtime.db.notifier import notify_breakers
 from django_pgbroker.runtime.declarations import list_declared_breakers
 from django_pgbroker.runtime.hold_logging import log_quarantined
-from django_pgbroker.runtime.notifier import notify_breakers
 from django_pgbroker.store.failures.breakers import Counts, declare_breakers, record_breaker_counts
 from django_pgbroker.store.failures.quarantine import count_crashes
 from django_pgbroker.worker.claims import InFlightJobs, release_matching

@@ -9,9 +9,9 @@ from django.db import connections
 from django_pgbroker.domain.errors import ConfigurationError, InvalidOption
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.connections import POOL_SIZE
-from django_pgbroker.runtime.poolers import Pooler
-from django_pgbroker.runtime.shared_sessions import read_limits
+from django_pgbroker.runtime.db.connections import POOL_SIZE
+from django_pgbroker.runtime.db.poolers import Pooler
+from django_pgbroker.runtime.db.shared_sessions import read_limits
 from django_pgbroker.store.sessions import ConnectionLimit
 from django_pgbroker.worker.connections import WorkerConnections
 from django_pgbroker.worker.handlers.events import has_outcome_callbacks

@@ -8,9 +8,9 @@ from contextlib import ExitStack, contextmanager
 import psycopg
 
 from django_pgbroker import telemetry
-from django_pgbroker.runtime.connections import is_out_of_connections, open_gateway
-from django_pgbroker.runtime.listener import CHANNEL, POLLING_ADVICE, Background, worker_connections
-from django_pgbroker.runtime.notifier import close_notifier, flush_notifications
+from django_pgbroker.runtime.db.connections import is_out_of_connections, open_gateway
+from django_pgbroker.runtime.db.listener import CHANNEL, POLLING_ADVICE, Background, worker_connections
+from django_pgbroker.runtime.db.notifier import close_notifier, flush_notifications
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.worker.options import WorkerOptions
 

@@ -9,7 +9,7 @@ from django_pgbroker.domain.job_logs import StackCause
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import ClaimedJob, ControlCommands
 from django_pgbroker.domain.stops import Stop, StopKind
-from django_pgbroker.runtime.listener import BREAKERS_CHANGED, read_cancel
+from django_pgbroker.runtime.db.listener import BREAKERS_CHANGED, read_cancel
 from django_pgbroker.worker.claims import release_matching
 from django_pgbroker.worker.fetching.fetcher import Dispatcher
 from django_pgbroker.worker.handlers.link import find_deadline

@@ -10,7 +10,7 @@ from typing import Protocol
 from django_pgbroker import telemetry
 from django_pgbroker.domain.records import ControlCommands
 from django_pgbroker.runtime.clocks import AwakeClock, BackoffTimer
-from django_pgbroker.runtime.connections import is_out_of_connections
+from django_pgbroker.runtime.db.connections import is_out_of_connections
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.leases import renew_leases
 from django_pgbroker.store.workers import record_heartbeat

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.runtime.clocks import BackoffTimer
-from django_pgbroker.runtime.notifier import is_notification_waiting
+from django_pgbroker.runtime.db.notifier import is_notification_waiting
 from django_pgbroker.worker.cycle import CycleReport
 from django_pgbroker.worker.fetching.fetcher import Dispatcher
 from django_pgbroker.worker.session import Session

@@ -9,7 +9,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.runtime.clocks import BackoffTimer
-from django_pgbroker.runtime.connections import describe_error, is_out_of_connections
+from django_pgbroker.runtime.db.connections import describe_error, is_out_of_connections
 from django_pgbroker.store.job_locks import find_existing
 from django_pgbroker.store.leases import find_claims_of_worker, find_recorded_claims
 from django_pgbroker.worker.cycle import run_cycle

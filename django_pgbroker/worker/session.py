@@ -19,11 +19,11 @@ from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.version import __version__
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.clocks import DatabaseClock
+from django_pgbroker.runtime.db.pooled_gateway import pooler_of
+from django_pgbroker.runtime.db.poolers import Pooler
 from django_pgbroker.runtime.declarations import list_declared_breakers, sync_limits
 from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
 from django_pgbroker.runtime.names import declare_names
-from django_pgbroker.runtime.pooled_gateway import pooler_of
-from django_pgbroker.runtime.poolers import Pooler
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.database_roles import require_worker_access
 from django_pgbroker.store.failures.breakers import declare_breakers

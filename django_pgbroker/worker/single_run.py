@@ -17,8 +17,8 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.domain.validation import MAX_ID
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.connections import open_gateway
-from django_pgbroker.runtime.notifier import notify_workers
+from django_pgbroker.runtime.db.connections import open_gateway
+from django_pgbroker.runtime.db.notifier import notify_workers
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.store.claim import ManualRunStatus, claim_one_job, find_job_status, promote_one_job

@@ -11,11 +11,11 @@ import psycopg
 from django_pgbroker import telemetry
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome, OutcomeCause
-from django_pgbroker.runtime.connections import is_out_of_connections
-from django_pgbroker.runtime.forks import protect_forks
+from django_pgbroker.runtime.db.connections import is_out_of_connections
+from django_pgbroker.runtime.db.forks import protect_forks
+from django_pgbroker.runtime.db.network_timeouts import add_network_timeouts
+from django_pgbroker.runtime.db.notifier import notify_workers
 from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
-from django_pgbroker.runtime.network_timeouts import add_network_timeouts
-from django_pgbroker.runtime.notifier import notify_workers
 from django_pgbroker.runtime.signal_sender import SignalCall, flush_signals, send_later
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.store.errors import is_read_only

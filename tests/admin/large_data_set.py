@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from django_pgbroker.domain.schedules.spec import read_schedule
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from tests.fixtures.database import empty_broker_tables
 from tests.fixtures.statistics import analyse_broker_tables, reset_statistics
 from tests.maintenance.rows import Rows

@@ -9,7 +9,7 @@ from django.test.utils import CaptureQueriesContext
 from django_pgbroker.models import Job, RunGroup
 from django_pgbroker.operations.workflows.graph_sample import MAX_EDGES
 from django_pgbroker.operations.workflows.group_overview import MAX_COUNTED, MAX_DELTAS
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from tests import factories
 from tests.admin.pages import detail_url, list_url
 from tests.fixtures.database import empty_broker_tables

@@ -21,8 +21,8 @@ from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.waiting_jobs import Expirer
 from django_pgbroker.operations.alerts import channels, formats
 from django_pgbroker.operations.alerts.descriptions import Page, Report, Section
-from django_pgbroker.runtime.connections import IDLE_SECONDS
-from django_pgbroker.runtime.notifier import find_idle_seconds
+from django_pgbroker.runtime.db.connections import IDLE_SECONDS
+from django_pgbroker.runtime.db.notifier import find_idle_seconds
 from django_pgbroker.store.maintenance import try_task_lock
 from django_pgbroker.testing.database import is_test_database
 from tests.alerts.project import FAULT, Backend

@@ -16,10 +16,10 @@ from django_pgbroker.contrib.celery.old_tasks import OldTaskUpdater
 from django_pgbroker.contrib.celery.queues import find_moves
 from django_pgbroker.domain.states import ParkedReason
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobType
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
+from django_pgbroker.runtime.db.shared_connection import SharedConnection
 from django_pgbroker.runtime.encryption import encrypt_arguments
 from django_pgbroker.runtime.names import declare_names
-from django_pgbroker.runtime.shared_connection import SharedConnection
 from django_pgbroker.store import old_tasks as store
 from tests.celery_broker.helpers import declare, job_of
 from tests.maintenance.waiting import wait_until

@@ -20,7 +20,7 @@ from django_pgbroker.domain.attempt_results import record_error
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.metrics.exporter import Exporter
 from django_pgbroker.models import ArchivedJob, DeadLetter, Execution, Job
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.recorded_tasks import record_batch
 from tests.celery_recording.totals import totals

@@ -5,7 +5,7 @@ from contextlib import closing
 
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Queue
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.metrics import read_totals
 
 

@@ -3,7 +3,7 @@
 import pytest
 from django.db import connection
 
-from django_pgbroker.runtime.notifier import close_notifier
+from django_pgbroker.runtime.db.notifier import close_notifier
 from tests.celery_broker.conftest import app, echo
 from tests.celery_worker.workers import Site, disconnect_relay
 from tests.dev_environment.clones import Clone

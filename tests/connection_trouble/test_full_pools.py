@@ -5,7 +5,7 @@ from django.db import connection, transaction
 
 from django_pgbroker import JobState, enqueue
 from django_pgbroker.models import ArchivedJob, Execution, Job
-from django_pgbroker.runtime import second_connections
+from django_pgbroker.runtime.db import second_connections
 from tests.celery_worker.workers import final_state
 from tests.maintenance.waiting import wait_until
 from tests.pgbouncer.conftest import routed_through, start_bouncer

@@ -9,7 +9,7 @@ from django.core.management import call_command
 django.setup()
 
 from django_pgbroker import job  # noqa: E402
-from django_pgbroker.runtime.notifier import close_notifier  # noqa: E402
+from django_pgbroker.runtime.db.notifier import close_notifier  # noqa: E402
 
 
 @job("stage")

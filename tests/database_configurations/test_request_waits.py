@@ -9,7 +9,7 @@ from django.core.signals import got_request_exception
 from django.db import OperationalError, connection
 
 from django_pgbroker.in_process import connections, servers
-from django_pgbroker.runtime.connections import open_connection
+from django_pgbroker.runtime.db.connections import open_connection
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from django_pgbroker import JobState
 from django_pgbroker.checks import check_settings
 from django_pgbroker.models import ArchivedJob, Tenant
 from django_pgbroker.operations.databases import is_same_database
-from django_pgbroker.runtime.connections import open_connection
+from django_pgbroker.runtime.db.connections import open_connection
 from tests.maintenance.waiting import wait_until
 from tests.migrations.conftest import as_alias
 

@@ -4,7 +4,7 @@ from contextlib import closing, contextmanager
 
 from django_pgbroker.operations.doctor.finding import CheckContext
 from django_pgbroker.operations.doctor.runner import CHECKS
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from tests.row_level_security.roles import run_sql
 
 

@@ -5,7 +5,7 @@ from hashlib import md5
 import pytest
 
 from django_pgbroker.domain.job_spec import JobSpec
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.enqueue import write_spec
 from tests.fixtures.database import empty_broker_tables

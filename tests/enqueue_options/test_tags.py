@@ -14,7 +14,7 @@ import django_pgbroker as broker
 from django_pgbroker import InvalidOption, JobState, jobs_for
 from django_pgbroker.maintenance.retention import WorkflowPruner
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobKey, JobTag
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from tests.enqueue_options.jobs import STATES, move_to
 from tests.factories import ArchivedJobFactory
 from tests.fixtures.statistics import analyse_broker_tables

@@ -14,7 +14,7 @@ from typing import Any
 from django.db import transaction
 from psycopg.pq import TransactionStatus
 
-from django_pgbroker.runtime import connections
+from django_pgbroker.runtime.db import connections
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 from django_pgbroker.store.statement import statement
 from django_pgbroker.worker.fetching.shortcuts import Shortcut

@@ -7,7 +7,7 @@ from django.db import connection, transaction
 from django.test.utils import CaptureQueriesContext
 
 from django_pgbroker.admin.pagination import WINDOW_ROWS, KeysetChangeList
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from tests.admin.pages import detail_url, list_url
 from tests.admin.test_lists_at_size import count_rows as count_table_rows
 from tests.admin.test_lists_at_size import tab_query_limit

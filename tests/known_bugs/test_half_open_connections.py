@@ -7,9 +7,9 @@ import pytest
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Execution
-from django_pgbroker.runtime import listener
-from django_pgbroker.runtime.connections import open_connection
-from django_pgbroker.runtime.listener import Listener
+from django_pgbroker.runtime.db import listener
+from django_pgbroker.runtime.db.connections import open_connection
+from django_pgbroker.runtime.db.listener import Listener
 from tests.known_bugs.processes import start_through
 from tests.maintenance.waiting import wait_until
 from tests.worker_processes import jobs

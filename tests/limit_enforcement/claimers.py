@@ -6,7 +6,7 @@ from django_pgbroker.domain.limits.declared import Limit, LimitValue
 from django_pgbroker.domain.limits.rules import LimitKind
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.maintenance.limits import LimitSweeper
-from django_pgbroker.runtime.notifier import notify_workers
+from django_pgbroker.runtime.db.notifier import notify_workers
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits.definitions import override_limit
 from django_pgbroker.worker.cycle import run_cycle

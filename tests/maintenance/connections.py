@@ -6,7 +6,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from django_pgbroker.runtime.connections import open_connection, open_gateway
+from django_pgbroker.runtime.db.connections import open_connection, open_gateway
 from django_pgbroker.store.gateway import Gateway
 from tests.maintenance.rows import Rows
 from tests.maintenance.waiting import wait_until

@@ -8,7 +8,7 @@ import pytest
 from django_pgbroker.domain.records import ErrorRecord
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.maintenance.error_groups import ErrorAggregator, ErrorGroupPruner
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.failures.error_groups import aggregate_error_deltas
 from tests.maintenance.rows import Rows

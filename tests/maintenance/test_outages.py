@@ -15,7 +15,7 @@ from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.scheduler import Scheduler
 from django_pgbroker.maintenance.workers import FrozenSessionTerminator, WorkerMonitor
 from django_pgbroker.operations.schedules import scheduler
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store import sessions
 from tests.fixtures.schedules import NOON
 from tests.maintenance.test_runner import BACKEND, Counter, run_once, running

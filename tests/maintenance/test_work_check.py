@@ -18,7 +18,7 @@ from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.statistics import QueueSampler
 from django_pgbroker.maintenance.waiting_jobs import Expirer
 from django_pgbroker.operations.queries.queue_status import SAMPLE_LIFETIME
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store import sessions
 from django_pgbroker.store.maintenance import find_work
 from tests.fixtures.schedules import NOON, begin_scheduler

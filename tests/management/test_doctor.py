@@ -20,7 +20,7 @@ from django_pgbroker.operations.doctor import runner, server, sessions, tables
 from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level
 from django_pgbroker.operations.doctor.runner import CHECKS, DISPLAY_NAMES, Diagnosis
 from django_pgbroker.operations.doctor.schema import EXPECTED_INDEXES
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.doctor import inspect_indexes
 from tests import factories
 from tests.maintenance.waiting import wait_until

@@ -5,7 +5,7 @@ import pytest
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.doctor.finding import CheckContext, Level
 from django_pgbroker.operations.doctor.runner import CHECKS
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.statement import statement
 from tests.fixtures.statistics import reset_statistics
 from tests.messages import mentions

@@ -16,7 +16,7 @@ from django_pgbroker.models import Schedule
 from django_pgbroker.operations.schedules import working_copy
 from django_pgbroker.operations.schedules.health import lacks_scheduler
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.connections import open_connection
+from django_pgbroker.runtime.db.connections import open_connection
 from django_pgbroker.service import report
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
 from tests import factories

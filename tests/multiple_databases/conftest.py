@@ -4,7 +4,7 @@ import pytest
 from django.db import connection, connections
 
 from django_pgbroker.operations.setup.installation import prepare_database
-from django_pgbroker.runtime.notifier import close_notifier
+from django_pgbroker.runtime.db.notifier import close_notifier
 from tests.fixtures.database import EMPTY_BROKER, run_on_server
 from tests.maintenance.connections import rows
 from tests.worker.handlers import declare, gate

@@ -8,7 +8,7 @@ import pytest
 from django.db import connection, connections
 
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.connections import open_connection
+from django_pgbroker.runtime.db.connections import open_connection
 from operations import jobs
 from tests.maintenance.connections import gateway, notified_queues, other_gateway, rows
 

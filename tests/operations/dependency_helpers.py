@@ -3,7 +3,7 @@
 from django_pgbroker import JobHandle, cancel_job
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Job, JobDependency, ParentEnding, RunGroupDelta
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.store.workflows.dependents import send_release_dependents

@@ -11,7 +11,7 @@ from django.db import connection, transaction
 from django_pgbroker import BrokerDatabaseError, JobHandle, JobState
 from django_pgbroker.migrations._schema_change import SchemaChange
 from django_pgbroker.models import Job, JobPayload
-from django_pgbroker.runtime.listener import CHANNEL
+from django_pgbroker.runtime.db.listener import CHANNEL
 from django_pgbroker.store.statement import expand, statement
 from operations.jobs import add
 

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from django.db import connection, connections
 
-from django_pgbroker.runtime import poolers
-from django_pgbroker.runtime.notifier import close_notifier
+from django_pgbroker.runtime.db import poolers
+from django_pgbroker.runtime.db.notifier import close_notifier
 from tests.admin.conftest import operator
 from tests.maintenance.connections import rows
 from tests.pgbouncer.pgbouncer import PgBouncer

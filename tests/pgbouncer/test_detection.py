@@ -15,12 +15,12 @@ from django_pgbroker.models import Execution
 from django_pgbroker.operations.doctor.finding import CheckContext, Level
 from django_pgbroker.operations.doctor.sessions import check_pooler
 from django_pgbroker.operations.reindex import reindex
-from django_pgbroker.runtime import listener, poolers
-from django_pgbroker.runtime.bounded_connection import BoundedConnection
-from django_pgbroker.runtime.connections import open_gateway
-from django_pgbroker.runtime.pooled_gateway import pooler_of
-from django_pgbroker.runtime.poolers import Pooler, detect_pooler
-from django_pgbroker.runtime.shared_sessions import is_shared
+from django_pgbroker.runtime.db import listener, poolers
+from django_pgbroker.runtime.db.bounded_connection import BoundedConnection
+from django_pgbroker.runtime.db.connections import open_gateway
+from django_pgbroker.runtime.db.pooled_gateway import pooler_of
+from django_pgbroker.runtime.db.poolers import Pooler, detect_pooler
+from django_pgbroker.runtime.db.shared_sessions import is_shared
 from tests.maintenance.waiting import wait_until
 from tests.migrations.conftest import as_alias
 from tests.pgbouncer.conftest import routed_through

@@ -12,8 +12,8 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Execution
 from django_pgbroker.operations.doctor.finding import Level
 from django_pgbroker.operations.doctor.runner import run_checks
-from django_pgbroker.runtime.connections import open_connection
-from django_pgbroker.runtime.notifier import flush_notifications, notify_workers
+from django_pgbroker.runtime.db.connections import open_connection
+from django_pgbroker.runtime.db.notifier import flush_notifications, notify_workers
 from tests.admin.pages import MODELS, list_url, make_row, url_of
 from tests.migrations.conftest import as_alias
 from tests.pgbouncer.conftest import POOLED, routed_through

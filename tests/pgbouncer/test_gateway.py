@@ -5,7 +5,7 @@ import pytest
 from django.db import connection
 from psycopg import errors
 
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from tests.migrations.conftest import as_alias
 from tests.pgbouncer.conftest import POOLED
 from tests.pgbouncer.session_state import CLEAN, read_session_states

@@ -6,7 +6,7 @@ import pytest
 
 from django_pgbroker import create_schedule
 from django_pgbroker.models import Job, Schedule, ScheduleRun
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.maintenance import find_work
 from tests.fixtures.schedules import JOB, NOON, begin_scheduler
 from tests.pgbouncer.session_state import CLEAN, read_session_states

@@ -18,9 +18,9 @@ from django.db.backends.sqlite3.base import DatabaseWrapper as SQLiteWrapper
 from django.test import Client, override_settings
 
 from django_pgbroker.runtime import django_internals as internals
-from django_pgbroker.runtime.bounded_connection import BoundedConnection
-from django_pgbroker.runtime.connections import open_connection
-from django_pgbroker.runtime.refusals import find_refusal
+from django_pgbroker.runtime.db.bounded_connection import BoundedConnection
+from django_pgbroker.runtime.db.connections import open_connection
+from django_pgbroker.runtime.db.refusals import find_refusal
 from django_pgbroker.store.errors import wrapping_database_errors
 from django_pgbroker.store.gateway import _has_standard_cursor, read_results
 from django_pgbroker.testing.savepoints import simulate_autocommit

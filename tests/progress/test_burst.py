@@ -13,7 +13,7 @@ from django_pgbroker import Constant, JobState, RateLimit
 from django_pgbroker.maintenance import catching_up, scheduler
 from django_pgbroker.models import ArchivedJob, Job, Schedule
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.worker import leftovers, supervisor
 from tests.fixtures.schedules import NOON, Schedules
 from tests.maintenance.waiting import wait_until

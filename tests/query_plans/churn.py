@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.claim import NO_LOWER_BOUND
 from django_pgbroker.worker.fetching.poller import Poll, QueuePoller
 from tests.maintenance.rows import Rows

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 import pytest
 
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.statement import statement
 from tests.fixtures.database import empty_broker_tables
 from tests.maintenance.rows import Rows

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from tests.fixtures.statistics import reset_statistics
 from tests.maintenance import plans
 from tests.maintenance.rows import Rows

@@ -19,7 +19,7 @@ from django.db import connection
 from django_pgbroker.domain.dbroles.declaration import RUNTIME_ROLES
 from django_pgbroker.operations.setup.database_roles import apply_roles
 from django_pgbroker.operations.setup.installation import prepare_database
-from django_pgbroker.runtime.notifier import close_notifier
+from django_pgbroker.runtime.db.notifier import close_notifier
 
 ROLES = ("owner", *RUNTIME_ROLES)
 

@@ -4,7 +4,7 @@ import pytest
 
 from django_pgbroker import enqueue, job, tenant
 from django_pgbroker.maintenance.statistics import StatSummarizer
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from tests.metrics.scraping import scrape
 
 

@@ -22,7 +22,7 @@ from django_pgbroker.models import AuditEntry, Job
 from django_pgbroker.operations.doctor.runner import run_checks
 from django_pgbroker.operations.setup.installation import has_stored_work, prepare_database
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.statement import statement, statement_names
 from django_pgbroker.tenancy import Scope, Scoped

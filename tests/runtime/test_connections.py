@@ -6,7 +6,7 @@ import psycopg
 import pytest
 from django.db import connections
 
-from django_pgbroker.runtime.connections import open_connection, open_gateway
+from django_pgbroker.runtime.db.connections import open_connection, open_gateway
 from tests.maintenance.connections import rows
 from tests.maintenance.waiting import wait_until
 

@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 from django.db import connections, transaction
 
-from django_pgbroker.runtime.forks import close_pools, protect_forks
+from django_pgbroker.runtime.db.forks import close_pools, protect_forks
 from tests.row_level_security.roles import run_sql
 
 pytestmark = [pytest.mark.oldest, pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")]

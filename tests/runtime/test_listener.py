@@ -8,7 +8,7 @@ from queue import Empty, SimpleQueue
 import pytest
 from django.db.backends.postgresql.base import DatabaseWrapper
 
-from django_pgbroker.runtime.listener import CHANNEL, Listener
+from django_pgbroker.runtime.db.listener import CHANNEL, Listener
 from tests.maintenance.connections import rows
 from tests.maintenance.waiting import wait_until
 

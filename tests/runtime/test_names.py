@@ -9,8 +9,8 @@ import pytest
 from django.db import OperationalError, connection, connections, transaction
 
 from django_pgbroker import EnqueueConflict, enqueue, job
-from django_pgbroker.runtime import second_connections
-from django_pgbroker.runtime.connections import open_connection
+from django_pgbroker.runtime.db import second_connections
+from django_pgbroker.runtime.db.connections import open_connection
 from django_pgbroker.runtime.names import declare_names
 from tests.messages import mentioning
 from tests.row_level_security.roles import run_sql

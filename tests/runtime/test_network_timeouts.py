@@ -6,8 +6,8 @@ import pytest
 from django.db import DataError, connection, connections
 from psycopg.types.json import Jsonb
 
-from django_pgbroker.runtime.connections import open_connection
-from django_pgbroker.runtime.network_timeouts import add_network_timeouts
+from django_pgbroker.runtime.db.connections import open_connection
+from django_pgbroker.runtime.db.network_timeouts import add_network_timeouts
 from django_pgbroker.tenancy import all_tenants
 from tests.fault_injection.proxy import Proxy
 from tests.worker.handlers import declare, gate

@@ -11,11 +11,10 @@ import pytest
 from django.db import connection, transaction
 
 from django_pgbroker import chain, enqueue, job, pause_queue, resume_queue
-from django_pgbroker.runtime import notifier
-from django_pgbroker.runtime.connections import open_connection
-from django_pgbroker.runtime.listener import CHANNEL
-from django_pgbroker.runtime.names import declare_names
-from django_pgbroker.runtime.notifier import (
+from django_pgbroker.runtime.db import notifier
+from django_pgbroker.runtime.db.connections import open_connection
+from django_pgbroker.runtime.db.listener import CHANNEL
+from django_pgbroker.runtime.db.notifier import (
     BURST,
     IDLE_SECONDS_IN_TESTS,
     WINDOW_SECONDS,
@@ -24,6 +23,7 @@ from django_pgbroker.runtime.notifier import (
     notify_on_commit,
     notify_workers,
 )
+from django_pgbroker.runtime.names import declare_names
 from django_pgbroker.store.gateway import Gateway
 from tests.maintenance.waiting import wait_until
 
@@ -236,8 +236,10 @@ def test_notifications_after_a_burst_are_coalesced(listener, monkeypatch):
     # These fractions add up without rounding, and the time is past that of any earlier notification.
     now = (time.monotonic() * 4 // 1 + 2) / 4
     with monkeypatch.context() as patch:
-        patch.setattr("django_pgbroker.runtime.notifier.WINDOW_SECONDS", 1 / 32)
-        patch.setattr("django_pgbroker.runtime.notifier.time", SimpleNamespace(monotonic=lambda: now, sleep=time.sleep))
+        patch.setattr("django_pgbroker.runtime.db.notifier.WINDOW_SECONDS", 1 / 32)
+        patch.setattr(
+            "django_pgbroker.runtime.db.notifier.time", SimpleNamespace(monotonic=lambda: now, sleep=time.sleep)
+        )
         for _ in range(BURST):
             notify_workers("default", "default")
             assert listener.receive() == "default"
@@ -376,7 +378,7 @@ SHORT_PROCESS = """
 import django
 django.setup()
 from django.db import connections
-from django_pgbroker.runtime.notifier import notify_workers
+from django_pgbroker.runtime.db.notifier import notify_workers
 import os
 connections["default"].settings_dict.update(NAME=os.environ["TEST_NAME"])
 notify_workers("default", "short")

@@ -6,8 +6,8 @@ from contextlib import contextmanager, nullcontext
 
 import pytest
 
-from django_pgbroker.runtime import second_connections
-from django_pgbroker.runtime.second_connections import NoSecondConnection, call_on_second_connection
+from django_pgbroker.runtime.db import second_connections
+from django_pgbroker.runtime.db.second_connections import NoSecondConnection, call_on_second_connection
 
 
 @pytest.fixture

@@ -21,7 +21,7 @@ from django_pgbroker.operations.actions.jobs import cancel_jobs, redrive_jobs, r
 from django_pgbroker.operations.job_types import job
 from django_pgbroker.operations.workflows.run_groups import open_group
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store import gateway as gateway_module
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.claim import claim_jobs

@@ -6,7 +6,7 @@ import pytest
 
 from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.clocks import DatabaseClock
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.options import QueueShare, WorkerOptions

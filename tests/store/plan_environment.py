@@ -4,7 +4,7 @@ from collections.abc import Callable, Collection
 
 from django.db import connection
 
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.gateway import Gateway
 from tests.fixtures.statistics import analyse_broker_tables
 from tests.maintenance.rows import Rows

@@ -8,7 +8,7 @@ from django_pgbroker.domain.failures.breakers import BreakerState, CircuitBreake
 from django_pgbroker.domain.records import AttemptResult, ErrorRecord
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.maintenance.breakers import BreakerMonitor
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.failures.breakers import (
     Counts,

@@ -9,7 +9,7 @@ from django.test.utils import CaptureQueriesContext
 from django_pgbroker.domain.failures.error_filter import ErrorFilter
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.failures.error_groups import COUNTED_MEMBERS, find_error, list_errors
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.failures.error_groups import aggregate_error_deltas
 from tests.fixtures.statistics import STATISTICS, analyse_broker_tables
 from tests.store.jobs import JobRows

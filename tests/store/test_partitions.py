@@ -10,7 +10,7 @@ from itertools import pairwise
 import psycopg
 import pytest
 
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.partitions import Partition, ensure_partitions, list_partitions
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from django_pgbroker.domain.records import ClaimedJob
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.statement import statement
 from tests.fixtures.database import empty_broker_tables
 from tests.fixtures.statistics import analyse_broker_tables

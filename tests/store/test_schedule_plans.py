@@ -6,7 +6,7 @@ import pytest
 
 from django_pgbroker.models import ScheduleRun
 from django_pgbroker.operations.schedules.history import MAX_HEATMAP_RUNS
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.statement import statement
 from tests.fixtures.statistics import STATISTICS, analyse_broker_tables, reset_statistics
 from tests.maintenance.rows import Rows

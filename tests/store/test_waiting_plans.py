@@ -3,7 +3,7 @@
 import pytest
 
 from django_pgbroker.domain.states import JobState, ParkedReason
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.statement import statement
 from tests.fixtures.database import empty_broker_tables
 from tests.fixtures.statistics import STATISTICS, analyse_broker_tables

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.statement import statement
 from tests.fixtures.database import empty_broker_tables
 from tests.fixtures.statistics import STATISTICS, analyse_broker_tables, reset_statistics

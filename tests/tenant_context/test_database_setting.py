@@ -16,7 +16,7 @@ from psycopg import sql
 from django_pgbroker import tenant
 from django_pgbroker.jit import without_jit
 from django_pgbroker.models import Job
-from django_pgbroker.runtime import tenant_sessions
+from django_pgbroker.runtime.db import tenant_sessions
 from tests.known_bugs.test_unsafe_names import HOSTILE
 from tests.row_level_security.roles import run_sql
 from tests.tenant_context.conftest import SETTING, read_setting

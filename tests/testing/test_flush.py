@@ -11,7 +11,7 @@ from django.db.models.signals import post_migrate
 
 from django_pgbroker import create_schedule, every, job, pause_queue
 from django_pgbroker.models import Job, JobType, Queue, Schedule, Tenant
-from django_pgbroker.runtime.connections import open_connection
+from django_pgbroker.runtime.db.connections import open_connection
 from django_pgbroker.testing import cleanup, database, migrated_rows, run_jobs
 from tests import factories
 from tests.messages import mentions

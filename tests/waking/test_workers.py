@@ -8,7 +8,7 @@ import pytest
 
 from django_pgbroker import Concurrency, Constant, RateLimit, chain
 from django_pgbroker.models import ArchivedJob, Execution, Job
-from django_pgbroker.runtime.notifier import flush_notifications
+from django_pgbroker.runtime.db.notifier import flush_notifications
 from django_pgbroker.worker import worker as worker_module
 from django_pgbroker.worker.cycle import run_cycle_safely
 from django_pgbroker.worker.fetching import bounds, poller

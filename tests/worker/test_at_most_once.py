@@ -15,7 +15,7 @@ from django_pgbroker.maintenance.reclaim import OverdueJobMonitor, Reclaimer
 from django_pgbroker.models import ArchivedJob, Job
 from django_pgbroker.operations.failures.retry_preview import preview_retries
 from django_pgbroker.registry import JobType, registry
-from django_pgbroker.runtime import refusals
+from django_pgbroker.runtime.db import refusals
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.store.claim import claim_one_job
 from django_pgbroker.testing import run_jobs

@@ -19,8 +19,8 @@ from django.db.backends.signals import connection_created
 from django_pgbroker import Discard, current_job, run_jobs_now
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Execution, Job, Queue, Worker
-from django_pgbroker.runtime import notifier
-from django_pgbroker.runtime.listener import Listener
+from django_pgbroker.runtime.db import notifier
+from django_pgbroker.runtime.db.listener import Listener
 from django_pgbroker.runtime.running_job import running_claim
 from django_pgbroker.service.assembly import WorkerService
 from django_pgbroker.worker import recovery

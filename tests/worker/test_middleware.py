@@ -16,7 +16,7 @@ from django_pgbroker.middleware import ContextLogFilter
 from django_pgbroker.models import DeadLetter, Execution, JobPayload, Worker
 from django_pgbroker.operations.queries.job_logs import read_records
 from django_pgbroker.registry import JobType
-from django_pgbroker.runtime import shared_sessions
+from django_pgbroker.runtime.db import shared_sessions
 from django_pgbroker.worker.handlers.middleware import load_chain
 from tests.messages import mentioning
 from tests.worker import middleware

@@ -4,7 +4,7 @@ import pytest
 
 from django_pgbroker import Concurrency, JobState, chain
 from django_pgbroker.models import ArchivedJob, Execution
-from django_pgbroker.runtime import notifier
+from django_pgbroker.runtime.db import notifier
 from django_pgbroker.worker import pacing, worker
 from django_pgbroker.worker.cycle import run_cycle_safely
 from tests.maintenance.waiting import wait_until

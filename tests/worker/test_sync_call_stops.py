@@ -10,7 +10,7 @@ from django.db import connections
 from psycopg.pq import TransactionStatus
 
 from django_pgbroker.domain.states import Outcome
-from django_pgbroker.runtime.django_connections import transaction_status
+from django_pgbroker.runtime.db.django_connections import transaction_status
 from django_pgbroker.worker.pools import sync_threads
 from tests.maintenance.waiting import wait_until
 from tests.worker.asyncio_pool_harness import TIMED_OUT, make_harness, query_value

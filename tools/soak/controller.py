@@ -15,7 +15,7 @@ from django_pgbroker.bench.interrupts import no_interrupts
 from django_pgbroker.bench.report import BenchError
 from django_pgbroker.bench.resource_usage import resident_mb
 from django_pgbroker.bench.scratch import open_bench_gateway
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.gateway import Gateway
 from tools.soak import database, retention
 from tools.soak.child import Child

@@ -34,7 +34,7 @@ from django_pgbroker.runtime.lifecycle import names_declared, waiting_jobs_cance
 
 TRANSPORT = f"{__name__}.transport:Transport"
 
-_add_network_timeouts = lazy_function("django_pgbroker.runtime.network_timeouts.add_network_timeouts")
+_add_network_timeouts = lazy_function("django_pgbroker.runtime.db.network_timeouts.add_network_timeouts")
 _add_recording_step = lazy_function(f"{__name__}.recording.step.add_step")
 _add_step = lazy_function(f"{__name__}.consumer.step.add_step")
 _connect_receivers = lazy_function(f"{__name__}.receivers.connect_receivers")
@@ -44,7 +44,7 @@ _declare_default_name = lazy_function(f"{__name__}.queues.declare_default_name")
 _guard_results = lazy_function(f"{__name__}.uncommitted.guard_results")
 _on_worker_event = lazy_function(f"{__name__}.worker_signals.send_worker_signals")
 _prepare_celery_worker = lazy_function(f"{__name__}.brokers.prepare_celery_worker")
-_protect_forks = lazy_function("django_pgbroker.runtime.forks.protect_forks")
+_protect_forks = lazy_function("django_pgbroker.runtime.db.forks.protect_forks")
 _register_tasks = lazy_function(f"{__name__}.job_types.register_tasks")
 _revoke_cancelled = lazy_function(f"{__name__}.revocations.revoke_cancelled")
 

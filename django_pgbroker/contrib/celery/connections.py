@@ -19,16 +19,16 @@ from django.db import Error, InterfaceError, OperationalError, connections
 from psycopg.pq import TransactionStatus
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.runtime.django_connections import (
+from django_pgbroker.runtime.db.django_connections import (
     discard_connection,
     has_open_transaction,
     is_readable,
     simulated,
     transaction_status,
 )
-from django_pgbroker.runtime.interruptions import finish_interrupted_statement
-from django_pgbroker.runtime.refusals import find_refusal, is_write_refused
-from django_pgbroker.runtime.second_connections import call_on_second_connection
+from django_pgbroker.runtime.db.interruptions import finish_interrupted_statement
+from django_pgbroker.runtime.db.refusals import find_refusal, is_write_refused
+from django_pgbroker.runtime.db.second_connections import call_on_second_connection
 from django_pgbroker.store.errors import BrokerUnavailable, is_read_only, wrap_database_error
 from django_pgbroker.store.gateway import run_directly
 

@@ -10,7 +10,7 @@ from psycopg.pq import TransactionStatus
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.connections import use_database
-from django_pgbroker.runtime.django_connections import transaction_status
+from django_pgbroker.runtime.db.django_connections import transaction_status
 from django_pgbroker.store.celery_messages import may_have_monitors
 
 #: How long a process relies on one check.

@@ -21,11 +21,11 @@ from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.options import HIGHEST_PRIORITY, LOWEST_PRIORITY
 from django_pgbroker.runtime.clocks import BackoffTimer
-from django_pgbroker.runtime.connections import describe_error
+from django_pgbroker.runtime.db.connections import describe_error
+from django_pgbroker.runtime.db.notifier import notify_workers
+from django_pgbroker.runtime.db.shared_connection import Borrow
 from django_pgbroker.runtime.encryption import decrypt_arguments
-from django_pgbroker.runtime.notifier import notify_workers
 from django_pgbroker.runtime.payloads import read_payload
-from django_pgbroker.runtime.shared_connection import Borrow
 from django_pgbroker.store import old_tasks as store
 from django_pgbroker.store.old_tasks import Change, OldTask, Search
 

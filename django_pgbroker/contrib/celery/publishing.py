@@ -26,8 +26,8 @@ from django_pgbroker.domain.options import NO_OPTIONS, JobOptions
 from django_pgbroker.operations.enqueue.pipeline import run_pipeline
 from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_options
 from django_pgbroker.registry import JobType
+from django_pgbroker.runtime.db.second_connections import NoSecondConnection
 from django_pgbroker.runtime.running_job import running_claim
-from django_pgbroker.runtime.second_connections import NoSecondConnection
 
 _PICKLE = "application/x-python-serialize"
 

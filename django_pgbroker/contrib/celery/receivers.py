@@ -29,7 +29,7 @@ from django_pgbroker.domain.failures.tracebacks import TRACEBACK_LIMIT
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.runtime.refusals import apply_to_every_job_type, examine_task_error
+from django_pgbroker.runtime.db.refusals import apply_to_every_job_type, examine_task_error
 from django_pgbroker.runtime.running_job import enter_job, running_claim
 from django_pgbroker.tenancy import active_scope
 

@@ -22,10 +22,10 @@ from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.connections import BrokerConnectionError
 from django_pgbroker.operations.databases import list_open_transactions
-from django_pgbroker.runtime.connections import describe_error
-from django_pgbroker.runtime.listener import Background, worker_connections
-from django_pgbroker.runtime.notifier import find_idle_seconds
-from django_pgbroker.runtime.second_connections import WAIT_SECONDS
+from django_pgbroker.runtime.db.connections import describe_error
+from django_pgbroker.runtime.db.listener import Background, worker_connections
+from django_pgbroker.runtime.db.notifier import find_idle_seconds
+from django_pgbroker.runtime.db.second_connections import WAIT_SECONDS
 from django_pgbroker.store import celery_messages as store
 from django_pgbroker.store.celery_messages import Broadcast, Subscription
 from django_pgbroker.store.gateway import Gateway

@@ -18,7 +18,7 @@ from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.models import Execution, JobStep
 from django_pgbroker.operations.actions.jobs import discard_jobs
 from django_pgbroker.operations.queries.tags import jobs_for
-from django_pgbroker.runtime.second_connections import NoSecondConnection
+from django_pgbroker.runtime.db.second_connections import NoSecondConnection
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.progress import CURSOR, record_cursor
 

@@ -30,8 +30,8 @@ from django_pgbroker.operations.actions.jobs import cancel_jobs
 from django_pgbroker.operations.databases import list_open_transactions, open_caller_gateway
 from django_pgbroker.operations.queries.tags import jobs_for
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.db.shared_connection import Borrow
 from django_pgbroker.runtime.names import create_missing_tenant
-from django_pgbroker.runtime.shared_connection import Borrow
 from django_pgbroker.store.gateway import CallerGateway, autocommit
 from django_pgbroker.store.job_locks import LockedJob
 from django_pgbroker.store.revocations import add_revocations, find_revocations, has_revocation

@@ -13,7 +13,7 @@ from django.db.backends.signals import connection_created
 from psycopg import sql
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.runtime.django_connections import (
+from django_pgbroker.runtime.db.django_connections import (
     discard_connection,
     drain_pool,
     extend_cursors,
@@ -22,7 +22,7 @@ from django_pgbroker.runtime.django_connections import (
     roll_back_read_transaction,
     with_assumed_role,
 )
-from django_pgbroker.runtime.shared_sessions import can_reset_fully, is_shared
+from django_pgbroker.runtime.db.shared_sessions import can_reset_fully, is_shared
 
 #: ``DISCARD ALL``, except that it keeps the query plans and can share a round trip.
 _RESET = (

@@ -12,8 +12,8 @@ from psycopg.pq import TransactionStatus
 
 from django_pgbroker.contrib.celery.app import read_setting
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
-from django_pgbroker.runtime.django_connections import transaction_status
-from django_pgbroker.runtime.interruptions import cancel_statement
+from django_pgbroker.runtime.db.django_connections import transaction_status
+from django_pgbroker.runtime.db.interruptions import cancel_statement
 
 _NO_LIMITS = nullcontext()
 

@@ -13,7 +13,7 @@ from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.text import make_lines_printable, make_printable
 from django_pgbroker.management.base import DatabaseCommand, add_database_option
-from django_pgbroker.runtime.connections import describe_error
+from django_pgbroker.runtime.db.connections import describe_error
 from django_pgbroker.service.checks import check_database
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
 from django_pgbroker.worker.single_run import CannotClaim, SingleRun, SingleRunResult

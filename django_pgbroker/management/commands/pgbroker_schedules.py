@@ -56,7 +56,7 @@ from django_pgbroker.operations.schedules.occurrences import find_queues
 from django_pgbroker.operations.schedules.overview import find_schedule, list_schedules, list_upcoming
 from django_pgbroker.operations.schedules.preview import SHOWN_TIMES, preview_schedule
 from django_pgbroker.operations.schedules.sync import SyncReport, sync_schedules
-from django_pgbroker.runtime.connections import describe_error
+from django_pgbroker.runtime.db.connections import describe_error
 from django_pgbroker.runtime.schedule_secrets import redact_definition
 
 _EXAMPLE = "--job shop.report --cron '0 7 * * mon-fri' --tz Europe/Berlin"

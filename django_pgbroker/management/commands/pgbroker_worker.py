@@ -30,10 +30,10 @@ from django_pgbroker.management.startup.health import (
 from django_pgbroker.management.startup.processes import divide_queues, find_newest_waiting, own_command_line, set_title
 from django_pgbroker.management.startup.reloading import DRAIN_SECONDS, ReloadingSupervisor
 from django_pgbroker.metrics.exporter import Exporter
-from django_pgbroker.runtime.connections import describe_error
-from django_pgbroker.runtime.listener import POLLING_ADVICE
-from django_pgbroker.runtime.notifier import flush_notifications
-from django_pgbroker.runtime.poolers import Pooler
+from django_pgbroker.runtime.db.connections import describe_error
+from django_pgbroker.runtime.db.listener import POLLING_ADVICE
+from django_pgbroker.runtime.db.notifier import flush_notifications
+from django_pgbroker.runtime.db.poolers import Pooler
 from django_pgbroker.runtime.stopping import exit_after, exit_on_early_sigterm, ignore_signals
 from django_pgbroker.runtime.tracing import exit_delay, flush_spans
 from django_pgbroker.service.assembly import WorkerService

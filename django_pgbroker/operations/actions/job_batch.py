@@ -28,9 +28,9 @@ from django_pgbroker.operations.actions.job_transitions import TRANSITIONS, Batc
 from django_pgbroker.operations.actions.permissions import is_allowed
 from django_pgbroker.operations.actions.runner import ActionRun
 from django_pgbroker.operations.actors import Actor
+from django_pgbroker.runtime.db.listener import cancel_payload
+from django_pgbroker.runtime.db.notifier import notify_each_on_commit
 from django_pgbroker.runtime.lifecycle import waiting_jobs_cancelled
-from django_pgbroker.runtime.listener import cancel_payload
-from django_pgbroker.runtime.notifier import notify_each_on_commit
 from django_pgbroker.store.errors import is_transient
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.job_locks import LockedJob, find_existing, lock_jobs

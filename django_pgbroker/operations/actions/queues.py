@@ -21,7 +21,7 @@ from django_pgbroker.operations.actions.background import run_in_background
 from django_pgbroker.operations.actions.runner import ActionRun, performing
 from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.operations.databases import alias_for_queue, committing, open_caller_gateway
-from django_pgbroker.runtime.notifier import notify_each_on_commit
+from django_pgbroker.runtime.db.notifier import notify_each_on_commit
 from django_pgbroker.store import queues
 from django_pgbroker.store.errors import wrapping_database_errors
 from django_pgbroker.store.gateway import CallerGateway

@@ -7,7 +7,7 @@ from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Lev
 from django_pgbroker.operations.doctor.sessions import check_connections
 from django_pgbroker.operations.doctor.tables import is_vacuum_behind
 from django_pgbroker.operations.queries.overview import list_workers
-from django_pgbroker.runtime.pooled_gateway import pooler_of
+from django_pgbroker.runtime.db.pooled_gateway import pooler_of
 from django_pgbroker.store.database_health import read_replication_lag
 from django_pgbroker.store.doctor import inspect_payload_sizes, inspect_wal_rate
 

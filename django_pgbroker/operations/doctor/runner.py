@@ -22,7 +22,7 @@ from django_pgbroker.operations.doctor import (
 )
 from django_pgbroker.operations.doctor.finding import SEVERITY, CheckContext, Finding, Level
 from django_pgbroker.operations.setup.installation import require_installed
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 
 #: The doctor must not block other sessions.
 _TIMEOUTS = {"statement_timeout": "10s", "lock_timeout": "1s"}

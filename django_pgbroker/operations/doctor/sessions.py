@@ -10,9 +10,9 @@ from django_pgbroker.models import Job
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.doctor.finding import SEVERITY, CheckContext, Finding, Level, graded, level_for
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.connections import find_pooler
-from django_pgbroker.runtime.pooled_gateway import pooler_of
-from django_pgbroker.runtime.poolers import Pooler
+from django_pgbroker.runtime.db.connections import find_pooler
+from django_pgbroker.runtime.db.pooled_gateway import pooler_of
+from django_pgbroker.runtime.db.poolers import Pooler
 from django_pgbroker.store.doctor import HorizonHolder, inspect_connections, inspect_horizon, inspect_lock_waits
 
 #: A transaction that is open this long keeps dead rows that slow down every claim.

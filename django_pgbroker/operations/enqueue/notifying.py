@@ -1,7 +1,7 @@
 """Wake workers in the round trip of an insert, if the caller has no transaction open."""
 
-from django_pgbroker.runtime.listener import CHANNEL
-from django_pgbroker.runtime.notifier import may_notify, record_notification
+from django_pgbroker.runtime.db.listener import CHANNEL
+from django_pgbroker.runtime.db.notifier import may_notify, record_notification
 from django_pgbroker.store.gateway import SINGLE_INSERTS, CallerGateway, Params, Row
 
 #: A batch is left to the notifier, because other notifications would have to wait for its longer commit.

@@ -20,8 +20,8 @@ from django_pgbroker.operations.enqueue.offload import replace_oversize, write_f
 from django_pgbroker.operations.enqueue.routing import route
 from django_pgbroker.operations.enqueue.savepoints import UnguardedGateway, count_savepoint
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.db.notifier import notify_on_commit, record_job_id
 from django_pgbroker.runtime.names import create_missing_names
-from django_pgbroker.runtime.notifier import notify_on_commit, record_job_id
 from django_pgbroker.runtime.tracing import find_tracer
 from django_pgbroker.signals import job_enqueued
 from django_pgbroker.store.enqueue import insert_tagged_job

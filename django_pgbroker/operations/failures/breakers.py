@@ -11,7 +11,7 @@ from django_pgbroker.domain.validation import plain
 from django_pgbroker.operations.actions.runner import ActionRun, performing
 from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.notifier import notify_breakers_on_commit, notify_each_on_commit
+from django_pgbroker.runtime.db.notifier import notify_breakers_on_commit, notify_each_on_commit
 from django_pgbroker.store.failures.breakers import LockedBreaker, change_breaker, find_breaker_names, lock_breaker
 from django_pgbroker.store.failures.suspended_jobs import wake_suspended_jobs
 from django_pgbroker.store.gateway import CallerGateway

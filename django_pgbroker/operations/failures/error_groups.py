@@ -21,7 +21,7 @@ from django_pgbroker.operations.actions.runner import performing
 from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import WINDOW_ROWS, Page
-from django_pgbroker.runtime.notifier import notify_breakers_on_commit
+from django_pgbroker.runtime.db.notifier import notify_breakers_on_commit
 from django_pgbroker.store.failures import error_groups
 from django_pgbroker.store.gateway import CallerGateway
 

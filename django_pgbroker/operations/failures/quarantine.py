@@ -14,8 +14,8 @@ from django_pgbroker.operations.actions.runner import ActionRun, performing
 from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.operations.databases import committing, on_each_database, open_caller_gateway
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.db.notifier import notify_breakers_on_commit, notify_each_on_commit
 from django_pgbroker.runtime.declarations import declare_late_types
-from django_pgbroker.runtime.notifier import notify_breakers_on_commit, notify_each_on_commit
 from django_pgbroker.store.failures.quarantine import (
     LockedJobType,
     find_type_names,

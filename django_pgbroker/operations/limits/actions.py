@@ -24,8 +24,8 @@ from django_pgbroker.domain.validation import Duration, plain, read_integer
 from django_pgbroker.operations.actions.runner import ActionRun, performing
 from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.db.notifier import notify_each_on_commit
 from django_pgbroker.runtime.declarations import declare_late_types
-from django_pgbroker.runtime.notifier import notify_each_on_commit
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits import definitions
 from django_pgbroker.store.limits.usage import StoredLimit, find_limit_targets, find_limits

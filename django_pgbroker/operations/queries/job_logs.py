@@ -10,8 +10,8 @@ from django_pgbroker.domain.errors import ActionRefused
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Job, JobLog
 from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.runtime.listener import cancel_payload
-from django_pgbroker.runtime.notifier import notify_each_on_commit
+from django_pgbroker.runtime.db.listener import cancel_payload
+from django_pgbroker.runtime.db.notifier import notify_each_on_commit
 from django_pgbroker.store import job_logs
 from django_pgbroker.store.errors import wrapping_database_errors
 

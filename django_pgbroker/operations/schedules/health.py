@@ -15,7 +15,7 @@ from django_pgbroker.models import Schedule, ScheduleRun
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.schedules.overview import LATE_AFTER, status_condition
-from django_pgbroker.runtime.shared_sessions import is_proxied
+from django_pgbroker.runtime.db.shared_sessions import is_proxied
 from django_pgbroker.store.sessions import has_scheduler_session
 
 #: The period in which the scheduler's delay is measured.

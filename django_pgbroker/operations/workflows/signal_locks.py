@@ -7,8 +7,8 @@ from itertools import batched
 
 from django.db import Error, transaction
 
+from django_pgbroker.runtime.db.notifier import notify_each_on_commit
 from django_pgbroker.runtime.django_internals import commit_callbacks
-from django_pgbroker.runtime.notifier import notify_each_on_commit
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.signals import (
     find_edges_of_sent_signals,

@@ -12,8 +12,8 @@ from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.operations.databases import alias_for_tenant, open_caller_gateway
 from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
 from django_pgbroker.operations.workflows.signal_locks import lock_signals
+from django_pgbroker.runtime.db.notifier import notify_each_on_commit
 from django_pgbroker.runtime.names import insert_for_tenant
-from django_pgbroker.runtime.notifier import notify_each_on_commit
 from django_pgbroker.store.errors import wrapping_database_errors
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.signals import (

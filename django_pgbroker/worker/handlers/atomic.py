@@ -14,7 +14,7 @@ from django_pgbroker.domain.failures.tracebacks import quote_error
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
-from django_pgbroker.runtime.django_connections import simulated
+from django_pgbroker.runtime.db.django_connections import simulated
 from django_pgbroker.runtime.django_internals import commits_on_exit
 from django_pgbroker.runtime.running_job import enter_job
 from django_pgbroker.store.atomic_jobs import CANCELLED, STALE, JobSavepoint, JobTransaction, complete_job

@@ -33,11 +33,11 @@ from django_pgbroker.domain.refusals import DatabaseRefusal
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.registry import JobType, choose_retry_policy, registry
+from django_pgbroker.runtime.db.refusals import examine_error, examine_task_error
+from django_pgbroker.runtime.db.session_limits import find_exceeded, limit_sessions
 from django_pgbroker.runtime.payloads import has_secrets, load_arguments
 from django_pgbroker.runtime.redaction import redacting
-from django_pgbroker.runtime.refusals import examine_error, examine_task_error
 from django_pgbroker.runtime.running_job import enter_job
-from django_pgbroker.runtime.session_limits import find_exceeded, limit_sessions
 from django_pgbroker.runtime.tracing import find_tracer
 from django_pgbroker.tenancy import Scoped, scope_of_chunk
 from django_pgbroker.worker.handlers import log_capture, log_tap

@@ -20,8 +20,8 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from django_pgbroker.domain.failures.tracebacks import summarize_traceback
-from django_pgbroker.runtime.connections import IDLE_SECONDS
-from django_pgbroker.runtime.django_connections import (
+from django_pgbroker.runtime.db.connections import IDLE_SECONDS
+from django_pgbroker.runtime.db.django_connections import (
     drain_pool,
     has_open_transaction,
     is_readable,
@@ -30,9 +30,9 @@ from django_pgbroker.runtime.django_connections import (
     roll_back_read_transaction,
     transaction_status,
 )
+from django_pgbroker.runtime.db.interruptions import cancel_statement, finish_interrupted_statement
+from django_pgbroker.runtime.db.refusals import examine_error
 from django_pgbroker.runtime.django_internals import commit_callbacks
-from django_pgbroker.runtime.interruptions import cancel_statement, finish_interrupted_statement
-from django_pgbroker.runtime.refusals import examine_error
 
 
 class OpenTransaction(Exception):

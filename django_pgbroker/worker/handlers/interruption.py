@@ -15,7 +15,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 
 from django_pgbroker.domain.stops import JobStopped, Stop
-from django_pgbroker.runtime.interruptions import cancel_statement
+from django_pgbroker.runtime.db.interruptions import cancel_statement
 
 _REENTRANT_LOCK = type(threading.RLock())
 

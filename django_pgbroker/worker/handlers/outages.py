@@ -7,7 +7,7 @@ from contextlib import suppress
 from django.db import connections
 
 from django_pgbroker.domain.refusals import DatabaseRefusal
-from django_pgbroker.runtime.refusals import try_again
+from django_pgbroker.runtime.db.refusals import try_again
 
 #: Jobs only wait this long after a test has begun. A login can hang for minutes, and other jobs need their slots.
 _WAIT_SECONDS = 0.5

@@ -19,8 +19,8 @@ from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.refusals import DatabaseRefusal, Refused
 from django_pgbroker.domain.sensitive import WAITING_FOR_KEY
 from django_pgbroker.domain.states import WAITING_FOR_CONNECTION, JobState, Outcome, OutcomeCause
-from django_pgbroker.runtime.alias_users import identify_type
-from django_pgbroker.runtime.refusals import try_again
+from django_pgbroker.runtime.db.alias_users import identify_type
+from django_pgbroker.runtime.db.refusals import try_again
 from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.handlers.outages import Outage, Outages
 

@@ -13,8 +13,8 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.domain.stops import Stop
-from django_pgbroker.runtime.connections import describe_error
-from django_pgbroker.runtime.shared_connection import Borrow
+from django_pgbroker.runtime.db.connections import describe_error
+from django_pgbroker.runtime.db.shared_connection import Borrow
 from django_pgbroker.store.leases import record_starts
 from django_pgbroker.worker.handlers.executor import microseconds_since
 

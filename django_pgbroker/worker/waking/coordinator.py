@@ -9,7 +9,7 @@ import psycopg
 
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.runtime.clocks import BackoffTimer
-from django_pgbroker.runtime.notifier import log_failure
+from django_pgbroker.runtime.db.notifier import log_failure
 from django_pgbroker.store.gateway import read_results
 from django_pgbroker.store.queues import send_notifications
 from django_pgbroker.store.waking import check_queues, join_wake_groups

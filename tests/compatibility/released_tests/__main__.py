@@ -14,6 +14,9 @@ django_pgbroker pytest_pgbroker tests/compatibility tests/fixtures tests/mainten
 tests/worker/workers.py tests/celery_recording/conftest.py
 """
 
+#: Private packages whose modules were in the parent package in a release, where its fixtures still import them.
+MOVED = ["django_pgbroker/runtime/db"]
+
 #: These test the repository, the schema or internals, even where they import nothing private.
 INTERNAL = """
 bench compatibility demo deploy dev_environment domain migrations private_names query_plans runtime store
@@ -38,6 +41,13 @@ tracing/test_sentry_processes.py
 """
 
 
+def forward_moved_modules(folder):
+    for path in (each for package in MOVED for each in (folder / package).glob("[!_]*.py")):
+        name = ".".join(path.relative_to(folder).with_suffix("").parts)
+        source = f"import importlib, sys\nsys.modules[__name__] = importlib.import_module({name!r})\n"
+        (path.parent.parent / path.name).write_text(source)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, epilog="Other arguments go to pytest.")
     parser.add_argument("--release", choices=list(RELEASES)[2:], default=list(RELEASES)[-1])
@@ -52,6 +62,7 @@ def main():
             shutil.copytree(ROOT / path, folder / path, dirs_exist_ok=True)
         else:
             shutil.copy2(ROOT / path, folder / path)
+    forward_moved_modules(folder)
     command = [
         *(sys.executable, "-m", "pytest", "-n", "auto", "--maxprocesses=4", "-m", "not drill", "-rfEs"),
         *("-p", f"{__package__}.plugin", f"--release={options.release}", f"--postgres-bin={embedded_binaries()}"),

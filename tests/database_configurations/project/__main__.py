@@ -12,7 +12,7 @@ django.setup()
 
 from django_pgbroker import BrokerDatabaseError, enqueue  # noqa: E402
 from django_pgbroker.models import ArchivedJob, Execution, Queue  # noqa: E402
-from django_pgbroker.runtime.notifier import close_notifier  # noqa: E402
+from django_pgbroker.runtime.db.notifier import close_notifier  # noqa: E402
 from tests.database_configurations.project import jobs  # noqa: E402
 
 ALIAS = jobs.ALIAS

@@ -17,7 +17,7 @@ from django_pgbroker.contrib.celery.consumer.link import Link
 from django_pgbroker.contrib.celery.job_types import register_imported_tasks
 from django_pgbroker.management.startup.processes import set_title
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.forks import keep_pools_empty
+from django_pgbroker.runtime.db.forks import keep_pools_empty
 from django_pgbroker.runtime.lifecycle import worker_event
 
 #: A busy thread passes the GIL on this soon. Celery's slots are idle while the pool's thread waits for it.

@@ -41,7 +41,7 @@ from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.refusals import DatabaseRefusal, Refused
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.domain.stops import Stop, StopKind
-from django_pgbroker.runtime.connections import describe_error
+from django_pgbroker.runtime.db.connections import describe_error
 from django_pgbroker.runtime.payloads import load_arguments
 from django_pgbroker.store.errors import BrokerUnavailable
 from django_pgbroker.store.leases import record_starts

@@ -48,9 +48,9 @@ from django_pgbroker.domain.names import OUTBOX_QUEUE, find_route, is_built_in, 
 from django_pgbroker.models import Worker as WorkerRow
 from django_pgbroker.operations.limits.actions import reset_limit, set_limit
 from django_pgbroker.registry import JobType, registry
+from django_pgbroker.runtime.db.listener import worker_connections
+from django_pgbroker.runtime.db.notifier import flush_notifications
 from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
-from django_pgbroker.runtime.listener import worker_connections
-from django_pgbroker.runtime.notifier import flush_notifications
 from django_pgbroker.runtime.stopping import exit_after
 from django_pgbroker.service.assembly import WorkerService
 from django_pgbroker.store.celery_messages import Subscription

@@ -38,8 +38,8 @@ from django_pgbroker.contrib.celery.receivers import connect_receivers, describe
 from django_pgbroker.contrib.celery.transport import Transport
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.runtime.forks import close_pools
-from django_pgbroker.runtime.network_timeouts import add_network_timeouts
+from django_pgbroker.runtime.db.forks import close_pools
+from django_pgbroker.runtime.db.network_timeouts import add_network_timeouts
 from django_pgbroker.runtime.stopping import exit_after
 from django_pgbroker.service.checks import check_database
 from django_pgbroker.worker.platforms import refuse_windows

@@ -33,7 +33,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.typed.serialization import encode_result
 from django_pgbroker.in_process.runner import DRAIN_SECONDS, STOP_SECONDS, InProcessWorkers
 from django_pgbroker.registry import JobType
-from django_pgbroker.runtime.network_timeouts import add_network_timeouts
+from django_pgbroker.runtime.db.network_timeouts import add_network_timeouts
 from django_pgbroker.runtime.stopping import exit_after
 from django_pgbroker.service.report import checking_schedules
 from django_pgbroker.store.recorded_tasks import FinishedTask

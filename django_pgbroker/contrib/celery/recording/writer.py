@@ -12,8 +12,8 @@ import psycopg
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.recording.buffer import Buffer
-from django_pgbroker.runtime.connections import describe_error, open_gateway
-from django_pgbroker.runtime.listener import worker_connections
+from django_pgbroker.runtime.db.connections import describe_error, open_gateway
+from django_pgbroker.runtime.db.listener import worker_connections
 from django_pgbroker.runtime.names import ageing_of
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.names import Names, add_names

@@ -35,11 +35,11 @@ from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import OutcomeCause
 from django_pgbroker.domain.stops import JobStopped, Stop
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.db.forks import protect_forks
+from django_pgbroker.runtime.db.network_timeouts import add_network_timeouts
+from django_pgbroker.runtime.db.notifier import share_connections
 from django_pgbroker.runtime.discovery import discover
-from django_pgbroker.runtime.forks import protect_forks
 from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
-from django_pgbroker.runtime.network_timeouts import add_network_timeouts
-from django_pgbroker.runtime.notifier import share_connections
 from django_pgbroker.runtime.stopping import exit_after
 from django_pgbroker.runtime.tracing import flush_spans
 from django_pgbroker.tenancy import all_tenants

@@ -18,7 +18,7 @@ from django_pgbroker.domain.refusals import DatabaseRefusal
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.registry import choose_retry_policy
-from django_pgbroker.runtime.alias_users import identify_type
+from django_pgbroker.runtime.db.alias_users import identify_type
 from django_pgbroker.runtime.declarations import deaths_before_quarantine
 from django_pgbroker.runtime.tracing import find_tracer
 from django_pgbroker.worker.handlers.events import log_outcome

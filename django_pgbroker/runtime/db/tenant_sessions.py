@@ -16,15 +16,15 @@ from psycopg.rows import RowFactory, RowMaker
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.cursor_wrappers import COMMENTS
-from django_pgbroker.runtime.django_internals import commit_callbacks, transaction_block
-from django_pgbroker.runtime.local_settings import (
+from django_pgbroker.runtime.db.local_settings import (
     begins_transaction,
     bypasses_sources,
     reads_no_rows,
     runs_alone,
     split_statements,
 )
-from django_pgbroker.runtime.poolers import is_direct, read_process_id
+from django_pgbroker.runtime.db.poolers import is_direct, read_process_id
+from django_pgbroker.runtime.django_internals import commit_callbacks, transaction_block
 from django_pgbroker.store.gateway import run_directly
 
 #: Not RESET, which would restore a value from ALTER ROLE.

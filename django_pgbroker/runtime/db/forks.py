@@ -7,7 +7,7 @@ from typing import Any
 from django.db import connections
 from django.db.backends.postgresql.base import DatabaseWrapper
 
-from django_pgbroker.runtime.connections import POOL_SIZE
+from django_pgbroker.runtime.db.connections import POOL_SIZE
 from django_pgbroker.runtime.django_internals import connection_pools
 
 #: Connections that a fork inherited. Kept so that no destructor closes the parent's session.

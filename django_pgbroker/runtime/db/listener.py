@@ -15,10 +15,10 @@ from psycopg.pq import PGnotify
 from django_pgbroker import telemetry
 from django_pgbroker.conf import Settings
 from django_pgbroker.runtime.clocks import BackoffTimer
-from django_pgbroker.runtime.connections import make_gateway, open_probe, require_primary
-from django_pgbroker.runtime.pooled_gateway import pooler_of
-from django_pgbroker.runtime.poolers import Pooler, detect_pooler, wait_for_server
-from django_pgbroker.runtime.shared_connection import SharedConnection
+from django_pgbroker.runtime.db.connections import make_gateway, open_probe, require_primary
+from django_pgbroker.runtime.db.pooled_gateway import pooler_of
+from django_pgbroker.runtime.db.poolers import Pooler, detect_pooler, wait_for_server
+from django_pgbroker.runtime.db.shared_connection import SharedConnection
 from django_pgbroker.store.gateway import Gateway
 
 #: The payload is a queue's name, a cancellation or ``BREAKERS_CHANGED``.

@@ -21,9 +21,9 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.directives import Directive
 from django_pgbroker.domain.failures.tracebacks import quote_error, walk_leaves
 from django_pgbroker.domain.refusals import EVERY_JOB_TYPE, DatabaseRefusal, Refused
-from django_pgbroker.runtime.alias_users import list_users
-from django_pgbroker.runtime.connections import is_out_of_connections, open_probe
-from django_pgbroker.runtime.django_connections import discard_connection
+from django_pgbroker.runtime.db.alias_users import list_users
+from django_pgbroker.runtime.db.connections import is_out_of_connections, open_probe
+from django_pgbroker.runtime.db.django_connections import discard_connection
 from django_pgbroker.runtime.django_internals import connection_pools
 from django_pgbroker.store.errors import BrokerDatabaseError, find_sqlstate, is_read_only
 from django_pgbroker.store.gateway import run_directly

@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, contextmanager
 import psycopg
 from psycopg.errors import DataError, LockNotAvailable, QueryCanceled
 
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.gateway import Gateway
 
 type Borrow = Callable[[], AbstractContextManager[Gateway]]

@@ -12,7 +12,7 @@ from typing import Any
 
 import psycopg
 
-from django_pgbroker.runtime.bounded_connection import BoundedConnection
+from django_pgbroker.runtime.db.bounded_connection import BoundedConnection
 from django_pgbroker.store.gateway import run_directly
 from django_pgbroker.store.statement import ON_PRIMARY
 

@@ -6,7 +6,7 @@ from contextlib import contextmanager, suppress
 import psycopg
 from psycopg import sql
 
-from django_pgbroker.runtime.poolers import Pooler
+from django_pgbroker.runtime.db.poolers import Pooler
 from django_pgbroker.store.gateway import Gateway, Params, Row
 
 #: The database or another client of the pool may have set a different default level.

@@ -18,10 +18,10 @@ from psycopg.pq import TransactionStatus
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.lazy import lazy_function
-from django_pgbroker.runtime.local_settings import add_source, reads_no_rows, send_local_settings
+from django_pgbroker.runtime.db.local_settings import add_source, reads_no_rows, send_local_settings
 from django_pgbroker.tenancy import NO_TENANT, Scope, active_scope
 
-_find_session = lazy_function("django_pgbroker.runtime.tenant_sessions.find_session")
+_find_session = lazy_function("django_pgbroker.runtime.db.tenant_sessions.find_session")
 
 
 def install() -> None:

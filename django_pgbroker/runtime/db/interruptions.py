@@ -6,7 +6,7 @@ from typing import Any
 import psycopg
 from psycopg.pq import PipelineStatus, TransactionStatus
 
-from django_pgbroker.runtime.django_connections import transaction_status
+from django_pgbroker.runtime.db.django_connections import transaction_status
 from django_pgbroker.store.gateway import read_results
 
 #: The timeout of a cancel request.

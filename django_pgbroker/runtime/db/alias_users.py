@@ -9,7 +9,7 @@ from django.db.backends.signals import connection_created
 from django_pgbroker.domain.queue_settings import IDS_PER_DATABASE
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.refusals import JobTypeKey
-from django_pgbroker.runtime.django_connections import extend_cursors
+from django_pgbroker.runtime.db.django_connections import extend_cursors
 from django_pgbroker.runtime.running_job import running_claim
 
 _users: dict[str, set[JobTypeKey]] = {}

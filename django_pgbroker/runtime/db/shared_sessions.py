@@ -9,9 +9,9 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.pq import TransactionStatus
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.runtime.connections import find_pooler
-from django_pgbroker.runtime.django_connections import transaction_status
-from django_pgbroker.runtime.poolers import Pooler, is_direct
+from django_pgbroker.runtime.db.connections import find_pooler
+from django_pgbroker.runtime.db.django_connections import transaction_status
+from django_pgbroker.runtime.db.poolers import Pooler, is_direct
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.sessions import ConnectionLimit, find_connection_limits
 

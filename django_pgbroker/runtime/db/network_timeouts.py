@@ -15,7 +15,7 @@ from django.db.backends.signals import connection_created
 from psycopg import pq
 from psycopg.conninfo import make_conninfo
 
-from django_pgbroker.runtime.django_connections import drain_pool, extend_cursors, has_open_transaction
+from django_pgbroker.runtime.db.django_connections import drain_pool, extend_cursors, has_open_transaction
 from django_pgbroker.runtime.django_internals import connection_pools
 from django_pgbroker.store.gateway import run_directly
 

@@ -13,10 +13,10 @@ from psycopg import sql
 from psycopg.types.numeric import Int8Dumper
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.runtime.bounded_connection import BoundedConnection
-from django_pgbroker.runtime.network_timeouts import find_missing_timeouts
-from django_pgbroker.runtime.pooled_gateway import PooledGateway, ProxiedGateway, pooler_of
-from django_pgbroker.runtime.poolers import Pooler, detect_pooler, detect_pooler_of, is_direct
+from django_pgbroker.runtime.db.bounded_connection import BoundedConnection
+from django_pgbroker.runtime.db.network_timeouts import find_missing_timeouts
+from django_pgbroker.runtime.db.pooled_gateway import PooledGateway, ProxiedGateway, pooler_of
+from django_pgbroker.runtime.db.poolers import Pooler, detect_pooler, detect_pooler_of, is_direct
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.sessions import FROZEN_SECONDS
 from django_pgbroker.store.statement import ON_PRIMARY

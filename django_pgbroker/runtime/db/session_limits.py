@@ -15,9 +15,9 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from psycopg.pq import TransactionStatus
 
-from django_pgbroker.runtime.django_connections import transaction_status
-from django_pgbroker.runtime.local_settings import add_source, reads_no_rows, send_local_settings
-from django_pgbroker.runtime.shared_sessions import is_shared
+from django_pgbroker.runtime.db.django_connections import transaction_status
+from django_pgbroker.runtime.db.local_settings import add_source, reads_no_rows, send_local_settings
+from django_pgbroker.runtime.db.shared_sessions import is_shared
 from django_pgbroker.store.errors import find_sqlstate
 from django_pgbroker.store.gateway import autocommit
 

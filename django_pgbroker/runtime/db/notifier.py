@@ -22,10 +22,10 @@ from psycopg.pq import TransactionStatus
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
-from django_pgbroker.runtime.connections import IDLE_SECONDS, open_stateless_gateway
+from django_pgbroker.runtime.db.connections import IDLE_SECONDS, open_stateless_gateway
+from django_pgbroker.runtime.db.interruptions import finish_interrupted_statement
+from django_pgbroker.runtime.db.listener import BREAKERS_CHANGED, CHANNEL, worker_connections
 from django_pgbroker.runtime.django_internals import are_tests_running, commit_callbacks, savepoint_ids
-from django_pgbroker.runtime.interruptions import finish_interrupted_statement
-from django_pgbroker.runtime.listener import BREAKERS_CHANGED, CHANNEL, worker_connections
 from django_pgbroker.store.gateway import CallerGateway, Gateway, read_results
 from django_pgbroker.store.queues import send_notifications
 
