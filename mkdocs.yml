@@ -58,6 +58,7 @@ nav:
       - write/testing.md
   - Run:
       - run/deploy.md
+      - run/upgrade.md
       - run/alerts.md
       - run/admin.md
       - run/incidents.md
@@ -78,6 +79,7 @@ nav:
       - reference/events.md
       - reference/metrics.md
       - reference/permissions.md
+      - reference/schema.md
       - reference/api.md
       - reference/celery.md
       - reference/guarantees.md

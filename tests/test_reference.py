@@ -10,7 +10,7 @@ from tools.write_reference import PAGE, PAGES
 
 @pytest.mark.parametrize("path", PAGES, ids=lambda path: path.name)
 def test_page_is_up_to_date(path):
-    assert path.read_text(encoding="utf-8") == PAGES[path](), "Run: .venv/bin/python tools/write_reference.py"
+    assert path.read_text(encoding="utf-8") == PAGES[path](), "Run: make reference"
 
 
 def test_api_page_covers_every_public_name():

@@ -1,1 +1,1 @@
-"""The schema is defined by the SQL files in ``sql/``. Django's migration state only describes unmanaged models."""
+"""The files in ``sql/`` define the schema, and docs/reference/schema.sql shows the result. The models are unmanaged."""
