@@ -42,7 +42,7 @@ DRILL_upgrades := tests/compatibility tests/operations_guides/test_upgrade_guide
 DRILL_large-upgrades := tests/operations_guides/test_upgrade_at_size.py
 DRILL_other := $(foreach part,$(DRILLS),$(addprefix --ignore=,$(DRILL_$(part))))
 
-.PHONY: help demo test test-all test-slow test-oldest lint docs drill bench soak stop clean
+.PHONY: help demo test test-all test-slow test-oldest lint docs reference sql drill bench soak stop clean
 .PHONY: environment oldest-environment compile-tests
 
 help: ## Show this list
@@ -107,6 +107,13 @@ lint: environment ## Check style, types and migrations
 
 docs: environment ## Build the documentation into site/; any warning is an error
 	@$(RUN) -m mkdocs build
+
+reference: environment ## Generate the reference pages and schema.sql again
+	@$(RUN) tools/write_reference.py
+	@$(RUN) tools/write_schema.py
+
+sql: environment ## Print a statement or fragment with its fragments expanded (for example, ARGS=claim_jobs)
+	@$(RUN) -m tools.print_statement $(ARGS)
 
 stop: ## Stop the bundled PostgreSQL
 	@python3 -S -m example_project.embedded stop

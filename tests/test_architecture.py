@@ -1,6 +1,7 @@
 """Check the layers of the package and its other layout rules, by reading the imports in the source."""
 
 import ast
+import re
 import sys
 from collections.abc import Iterator
 from functools import cache
@@ -16,44 +17,44 @@ PACKAGE = "django_pgbroker"
 
 LAYERS = {
     "domain": 0,
-    "lazy": 0.5,
-    "cursor_wrappers": 0.25,
-    "jit": 0.5,
-    "conf": 1,
-    "telemetry": 1,
-    "plugins": 1,
-    "signals": 1,
-    "registry": 1.5,  # A job type reads DEFAULT_RETRY.
-    "tenancy": 1.5,  # It reads the settings, and models read it.
-    "models": 2,
-    "store": 2,
-    "runtime": 3,
-    "operations": 4,
-    "worker": 4,
-    "maintenance": 5,
-    "outbox": 5,
-    "inline": 5,
-    "presenters": 5,
-    "metrics": 5.5,
-    "views": 6,
-    "http": 6,
-    "templatetags": 6,
-    "urls": 7,
-    "migrations": 6,
-    "jobs": 6,
-    "admin": 6,
-    "management": 6,
-    "service": 6,
-    "in_process": 6,
-    "middleware": 6,
-    "contrib": 6,
-    "checks": 6,
-    "apps": 6,
-    "bench": 6,
-    "backend": 6,
-    "testing": 6,
+    "cursor_wrappers": 1,
+    "lazy": 2,
+    "jit": 2,
+    "conf": 3,
+    "telemetry": 3,
+    "plugins": 3,
+    "signals": 3,
+    "registry": 4,  # A job type reads DEFAULT_RETRY.
+    "tenancy": 4,  # It reads the settings, and models read it.
+    "models": 5,
+    "store": 5,
+    "runtime": 6,
+    "operations": 7,
+    "worker": 7,
+    "maintenance": 8,
+    "outbox": 8,
+    "inline": 8,
+    "presenters": 8,
+    "metrics": 9,
+    "views": 10,
+    "http": 10,
+    "templatetags": 10,
+    "urls": 10,
+    "migrations": 10,
+    "jobs": 10,
+    "admin": 10,
+    "management": 10,
+    "service": 10,
+    "in_process": 10,
+    "middleware": 10,
+    "contrib": 10,
+    "checks": 10,
+    "apps": 10,
+    "bench": 10,
+    "backend": 10,
+    "testing": 10,
 }
-ENTRY_POINTS = {part for part, layer in LAYERS.items() if layer == 6}
+ENTRY_POINTS = {part for part, layer in LAYERS.items() if layer == 10}
 
 #: Third-party packages that ``domain`` may import.
 DOMAIN_MAY_USE = {"croniter", "annotationlib"}  # annotationlib is in the standard library from Python 3.14.
@@ -131,13 +132,19 @@ def test_every_package_has_a_layer():
     assert {part_of(name) for name in MODULES} - {""} <= set(LAYERS)
 
 
+def test_the_map_of_the_code_has_every_package_in_its_layer():
+    rows = re.findall(r"^\| (\d+) \| (.*?) \|", (ROOT / "docs/contributing.md").read_text(), re.MULTILINE)
+
+    assert {name: int(layer) for layer, cell in rows for name in re.findall(r"`(\w+)(?:/|\.py)`", cell)} == LAYERS
+
+
 def test_modules_import_only_from_lower_layers_and_their_own_package():
     for name in BELOW_THE_ROOT:
         part = part_of(name)
         upward = {
             each
             for each in own_imports_of(name)
-            if part_of(each) != part and LAYERS.get(part_of(each), 9) >= LAYERS[part] and part not in ENTRY_POINTS
+            if part_of(each) != part and LAYERS.get(part_of(each), 11) >= LAYERS[part] and part not in ENTRY_POINTS
         }
         assert not upward, f"{name}: layer {LAYERS[part]} may not import {sorted(upward)}"
 
