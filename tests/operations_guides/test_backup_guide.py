@@ -30,7 +30,7 @@ def test_dump_and_migrate_under_load_then_restore_the_old_dump_with_the_new_rele
     site.follow("run/postgresql", "Back up and restore")
 
     site.package = ROOT
-    site.follow("run/deploy", "Upgrade")
+    site.follow("run/upgrade", "Upgrade")
     site.wait_for_progress()
     assert site.finish() == set()
     assert (sorted(site.db.sql(CHECKSUMS)), site.db.sql(LARGE_FILES)) == (checksums, files)

@@ -1,4 +1,4 @@
-"""Follow the upgrade section of docs/run/deploy.md under load."""
+"""Follow docs/run/upgrade.md under load."""
 
 import re
 
@@ -18,7 +18,7 @@ def test_upgrade_roll_back_and_migrate_again(deploy, release):
 
     def roll_out(package, heading):
         site.package = package
-        site.follow("run/deploy", heading)
+        site.follow("run/upgrade", heading)
         site.wait_for_progress()
         replacements = site.start_load()
         stop(*running)
@@ -32,7 +32,7 @@ def test_upgrade_roll_back_and_migrate_again(deploy, release):
     assert site.doctor()["migrations"]["level"] == ("warning" if is_schema_newer else "ok")
 
     site.package = ROOT
-    site.run(re.sub(r"\d{4}$", released[-1][:4], read_block("run/deploy", "Roll back the schema", "console")))
+    site.run(re.sub(r"\d{4}$", released[-1][:4], read_block("run/upgrade", "Roll back the schema", "console")))
     assert site.db.sql(migrations) == released
     site.wait_for_progress()
 
