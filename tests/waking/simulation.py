@@ -16,8 +16,9 @@ from django_pgbroker.worker.fetching.fetcher import Fetcher
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from django_pgbroker.worker.fetching.shortcuts import LOOKAHEAD_SECONDS
 from django_pgbroker.worker.waking.member import Member
+from django_pgbroker.worker.waking.role import State
 from django_pgbroker.worker.waking.rotation import Kind, Message
-from django_pgbroker.worker.waking.schedule import STANDBY_SECONDS, State
+from django_pgbroker.worker.waking.schedule import STANDBY_SECONDS
 from tests.worker.test_poller import POLL_MAX, POLL_MIN, claim
 
 CLAIM = claim()

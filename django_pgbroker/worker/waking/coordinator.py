@@ -17,8 +17,9 @@ from django_pgbroker.worker.fetching.poller import QueuePoller
 from django_pgbroker.worker.session import Session
 from django_pgbroker.worker.state import Inbox, Wake
 from django_pgbroker.worker.waking.member import Member
+from django_pgbroker.worker.waking.role import State
 from django_pgbroker.worker.waking.rotation import Assignment, Kind, Message
-from django_pgbroker.worker.waking.schedule import STANDBY_SECONDS, State
+from django_pgbroker.worker.waking.schedule import STANDBY_SECONDS
 
 #: Earlier releases would read a message on the main channel as a queue's name.
 CHANNEL = "pgbroker_workers"

@@ -10,8 +10,10 @@ from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from django_pgbroker.worker.fetching.schedule import PollSchedule
 from django_pgbroker.worker.fetching.shortcuts import Shortcuts
+from django_pgbroker.worker.waking.handover import GRACE_SECONDS
+from django_pgbroker.worker.waking.role import State
 from django_pgbroker.worker.waking.rotation import Assignment, Group, Kind, Message, Rotation
-from django_pgbroker.worker.waking.schedule import GRACE_SECONDS, SharedSchedule, State
+from django_pgbroker.worker.waking.schedule import SharedSchedule
 
 _POOLS = list(ExecutorKind)
 
@@ -92,16 +94,17 @@ class Member:
                 messages.append(Message(Kind.RESPOND, me, group.id))
             if schedule.next_poll_at <= now:
                 busy.add(group.pool)
-            if requests := schedule.take_requests(now):
+            leftover, timer_seconds = schedule.take_requests(now)
+            if leftover.is_late:
                 responder, due_at = self.rotation.responders.get(group, (me, now))
-                if requests.is_late and responder != me and now - due_at > GRACE_SECONDS:
+                if responder != me and now - due_at > GRACE_SECONDS:
                     messages.append(Message(Kind.GONE, responder))
-                if requests.jobs:
-                    messages.append(Message(Kind.HELP, me, group.id, (requests.jobs,)))
-                if requests.needs_responder:
-                    messages.append(Message(Kind.RESPOND, me, group.id))
-                if requests.timer_seconds:
-                    messages.append(Message(Kind.RESPOND, me, group.id, (math.ceil(requests.timer_seconds * 1000),)))
+            if leftover.jobs:
+                messages.append(Message(Kind.HELP, me, group.id, (leftover.jobs,)))
+            if leftover.needs_responder:
+                messages.append(Message(Kind.RESPOND, me, group.id))
+            if timer_seconds:
+                messages.append(Message(Kind.RESPOND, me, group.id, (math.ceil(timer_seconds * 1000),)))
         free = {pool for pool in self._full - busy if _POOLS[pool] in free_pools}
         self._full = (self._full | full) - free
         return [*(Message(Kind.FULL if pool in full else Kind.FREE, me, pool) for pool in full | free), *messages]

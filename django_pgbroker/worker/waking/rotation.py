@@ -11,7 +11,7 @@ from enum import StrEnum, auto
 from itertools import islice
 from typing import NamedTuple, Self
 
-from django_pgbroker.worker.waking.schedule import State
+from django_pgbroker.worker.waking.role import State
 
 
 class Kind(StrEnum):
