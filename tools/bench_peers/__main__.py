@@ -29,7 +29,7 @@ def parse_arguments() -> argparse.Namespace:
         default=KINDS,
         help="Take only these measurements. 'noop' includes bulk enqueue and WAL. 'open' is a steady load while "
         "another transaction stays open. 'trips' counts round trips through a proxy that adds 20 ms. 'fleet' "
-        "gives 1, 20 and 50 workers 20 jobs a second.",
+        "gives 1, 20 and 50 workers 20 jobs a second, and 6 workers 100.",
     )
     parser.add_argument("--rounds", type=int, default=3, help="Run this many rounds. Defaults to 3.")
     parser.add_argument("--scale", type=float, default=1, help="Multiply the number of jobs by this factor.")

@@ -4,11 +4,12 @@ import statistics
 from collections.abc import Iterable, Sequence
 from typing import Any, TypedDict
 
-FLEETS = {f"fleet{workers}": workers for workers in (1, 20, 50)}
+#: The number of workers, and the jobs that they receive per second.
+FLEETS = {f"fleet{workers}": (workers, rate) for workers, rate in ((1, 20), (20, 20), (50, 20), (6, 100))}
 FLEET_TITLES = {"": "connections", "_idle": "idle CPU (%)", "_busy": "busy CPU (%)", "_wait": "median wait (ms)"}
 FLEET_COLUMNS = {
-    kind + suffix: f"Fleet of {workers}: {title}"
-    for kind, workers in FLEETS.items()
+    kind + suffix: f"Fleet of {workers} at {rate}/s: {title}"
+    for kind, (workers, rate) in FLEETS.items()
     for suffix, title in FLEET_TITLES.items()
 }
 COLUMNS = {

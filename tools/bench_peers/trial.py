@@ -31,7 +31,7 @@ PICKUP_WARMUP_JOBS = 12
 DISTANT_GAP_SECONDS = (0.3, 0.32)
 DISTANT_JOBS = 40
 CHAINS = 20
-FLEET = {"threads": 4, "concurrency": 4, "rate": 20, "handler_seconds": 0.05}
+FLEET = {"threads": 4, "concurrency": 4, "handler_seconds": 0.05}
 FLEET_WARMUP_SECONDS = 10
 FLEET_SECONDS = 15
 
@@ -53,7 +53,8 @@ class Trial:
             latencies = self.pickup(self.scaled(PICKUP_JOBS))
             return {"pickup": statistics.median(latencies), "pickup_samples": latencies}
         if kind in FLEETS:
-            return replace(self, overrides={**FLEET}).fleet(kind) if self.system.runs_fleet else {}
+            trial = replace(self, overrides={**FLEET, "rate": FLEETS[kind][1]})
+            return trial.fleet(kind) if self.system.runs_fleet else {}
         if kind == "trips":
             return self.round_trips() if self.system.unfinished else {}
         return self.drain(kind, self.scaled(self.system.jobs[kind])) if kind in self.system.jobs else {}
@@ -161,10 +162,11 @@ class Trial:
 
     def fleet(self, kind: str) -> Sample:
         """Measure what workers and one producer cost the server under a light load. Handlers use no connection."""
-        count = int(FLEET["rate"] * (FLEET_SECONDS + FLEET_WARMUP_SECONDS + 1))
+        size, rate = FLEETS[kind]
+        count = rate * (FLEET_SECONDS + FLEET_WARMUP_SECONDS + 1)
         with NamedTemporaryFile("r") as job_log, ExitStack() as stack:
             workers = []
-            for _ in range(FLEETS[kind]):
+            for _ in range(size):
                 workers.append(stack.enter_context(self.start("work", "open", 0, job_log=job_log.name)))
                 time.sleep(0.7)
             time.sleep(15)
