@@ -246,7 +246,8 @@ CREATE TABLE pgbroker.installation (
     CONSTRAINT installation_id_check CHECK (id = 1)
 );
 
--- One row for each finished job. Dead letters have their own partition, and the others are partitioned by time.
+-- One row for each finished job whose history is kept. Dead letters have their own partition, and the others are
+-- partitioned by time.
 CREATE TABLE pgbroker.archived_job (
     id bigint NOT NULL,
     tenant_id bigint NOT NULL,
@@ -749,7 +750,7 @@ CREATE INDEX schedule_run_created ON pgbroker.schedule_run (created_at);
 CREATE INDEX schedule_run_live ON pgbroker.schedule_run (schedule_id) WHERE is_live;
 CREATE INDEX schedule_run_made ON pgbroker.schedule_run (schedule_id, scheduled_for) WHERE state = 0 AND cause <> 3;
 
--- One row for each minute, worker, queue, job type and range of durations.
+-- One row for each minute, worker, queue, job type, outcome and range of durations.
 CREATE TABLE pgbroker.stat_minute (
     minute timestamp with time zone NOT NULL,
     worker_id bigint NOT NULL,
@@ -1052,7 +1053,7 @@ end
 $function$;
 REVOKE ALL ON FUNCTION pgbroker.insert_tagged_job_v1(json,jsonb,jsonb,text[]) FROM PUBLIC;
 
--- Raises an error unless another job fits the quotas.
+-- Raises an error unless another job fits the quotas, and counts it towards its tenant's rate.
 CREATE FUNCTION pgbroker.charge_quotas(quota_owner text, queue_name text, tenant_name text, bytes bigint)
  RETURNS void
  LANGUAGE plpgsql
@@ -1227,7 +1228,7 @@ end
 $function$;
 REVOKE ALL ON FUNCTION pgbroker.count_queue_depth(text,bigint) FROM PUBLIC;
 
--- Completes an atomic job in its handler's transaction, if its lease is still valid.
+-- Completes an atomic job in its handler's transaction, unless it was reclaimed or is being cancelled.
 CREATE FUNCTION pgbroker.complete_job(job bigint, token bigint, run_microseconds bigint, result jsonb, reason text)
  RETURNS void
  LANGUAGE plpgsql

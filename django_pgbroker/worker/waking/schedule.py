@@ -1,8 +1,8 @@
 """Decide when to poll a queue that several workers share, and for how many jobs. A chunk counts as one job.
 
-A worker polls for one of four reasons: it has a ``role``, it owns the ``timer``, it follows a ``stream``, or a check is
-due. The checks are the safety net. They follow every notification and every ``handover``, so a wrong guess or a failed
-worker only delays a job.
+A worker polls for one of five reasons: it has a ``role``, it owns the ``timer``, it follows a ``stream``, it has
+planned a claim (as for a backlog or a rate limit's next token), or a check is due. The checks are the safety net. They
+follow every notification and every ``handover``, so a wrong guess or a failed worker only delays a job.
 """
 
 import math
