@@ -150,7 +150,7 @@ def test_no_code_branches_on_the_text_of_an_error():
     # These brokers don't translate their errors, and only the text shows that a message is too large.
     senders = {PACKAGE / "outbox" / "senders" / f"{name}.py" for name in ("rabbitmq", "redis", "sqs")}
     # A failed connection attempt has no SQLSTATE. In other languages, "too many connections" is an ordinary failure.
-    for path in sorted({*PACKAGE.rglob("*.py")} - senders - {PACKAGE / "runtime" / "connections.py"}):
+    for path in sorted({*PACKAGE.rglob("*.py")} - senders - {PACKAGE / "runtime" / "db" / "connections.py"}):
         assert list(decisions_on_texts(path.read_text())) == [], path
 
 
