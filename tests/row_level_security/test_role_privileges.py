@@ -17,7 +17,6 @@ from django_pgbroker.maintenance.retention import PayloadFilePruner
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.timing import WorkCheck
 from django_pgbroker.maintenance.waiting_jobs import Expirer
-from django_pgbroker.migrations._schema_change import SchemaChange
 from django_pgbroker.models import AuditEntry, Job
 from django_pgbroker.operations.doctor.runner import run_checks
 from django_pgbroker.operations.setup.installation import has_stored_work, prepare_database
@@ -29,6 +28,7 @@ from django_pgbroker.tenancy import Scope, Scoped
 from tests.row_level_security.roles import run_sql
 from tests.worker.handlers import declare, gate
 from tests.worker.workers import QUICK, run_until_empty, start
+from tools.write_schema import FILE
 
 __all__ = ["declare", "gate", "run_until_empty", "start"]
 
@@ -233,7 +233,7 @@ def test_keys_are_per_tenant_and_the_queue_limit_is_shared(roles, echo, settings
 
 
 def test_the_shared_queue_count_is_the_same_query():
-    source = SchemaChange("0018_role_functions", migration="0018_role_functions").sql
+    source = FILE.read_text().partition("FUNCTION pgbroker.count_queue_depth(")[2].partition("REVOKE")[0]
     query = statement("count_queue_depth").text % {"name": "queue_name", "most": "most"}
     assert " ".join(query.split()) in " ".join(source.split())
 
