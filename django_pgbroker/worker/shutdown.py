@@ -183,8 +183,12 @@ class Recycler:
             self._started += 1
             return True
 
-    def record_finished(self, count: int) -> None:
-        self._finished += count
+    def record_finished(self, count: int, *, unstarted: int = 0) -> None:
+        """``unstarted`` of these jobs only waited for their database. A new process might not be able to log in."""
+        self._finished += count - unstarted
+        if unstarted and self._max_jobs is not None:
+            with self._lock:
+                self._started -= unstarted
 
     def check(self, hung_count: int, *, is_idle: bool) -> bool:
         """Return ``True``, once, when a limit is reached."""

@@ -448,7 +448,10 @@ class Worker:
         completed = Outcome.COMPLETED
         unusual = [(each, claim) for each, claim in finished if each.outcome is not completed or claim.run_group_id]
         self._run_groups.record(unusual, report.parents_to_retry)
-        self._recycler.record_finished(len(finished) - sum(result.outcome is Outcome.RELEASED for result, _ in unusual))
+        self._recycler.record_finished(
+            len(finished) - sum(result.outcome is Outcome.RELEASED for result, _ in unusual),
+            unstarted=sum(not result.refusal.has_started for result, _ in unusual if result.refusal),
+        )
         if self.options.is_burst:
             self.leftovers.record(result for result, _ in finished)
         send_outcome_signals(

@@ -13,7 +13,8 @@ __all__ = ["app", "site"]
 @pytest.fixture
 def start_workers(site):
     once = ["thread_once", "process_once", "async_once"]
-    for name in ["thread", "process", "async", "atomic", "chunk", "eager", "free", "in_full_pool", *once]:
+    others = ["eager", "free", "in_full_pool", "added_alias", "own_thread"]
+    for name in ["thread", "process", "async", "atomic", "chunk", *once, *others]:
         job(f"trouble.{name}")(lambda **_: None)  # This process only enqueues them.
 
     def start(*queues, slots=1, pool="prefork", **settings):

@@ -1,6 +1,7 @@
 """Each handler records its run, as if it sent a mail, and then uses a database."""
 
 import logging
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from asgiref.sync import sync_to_async
@@ -64,6 +65,21 @@ def write_and_explain(name, alias):
 @job("trouble.eager")
 def write_eagerly(name, alias):
     current_app.tasks["write"].apply([name, alias]).get()
+
+
+@job("trouble.added_alias", executor="process")
+def write_to_added_alias(name, alias):
+    connections.settings.setdefault(f"added_{alias}", {**connections.settings[alias]})
+    write(name, f"added_{alias}")
+
+
+@job("trouble.own_thread")
+def write_in_own_thread(name, alias):
+    with ThreadPoolExecutor(1) as thread:
+        try:
+            thread.submit(write, name, alias).result()
+        finally:
+            thread.submit(connections.close_all)
 
 
 @job("trouble.chunk", chunk=10, arguments=dict)

@@ -145,9 +145,42 @@ def test_runs_and_final_state(site, start, failing, send, *, cause, alias):
     expected = FIRST_JOB | dict.fromkeys(later, RAN_ONCE)
     if alias == "jobs" and cause != "read_only":
         expected |= dict.fromkeys(CONNECT_FIRST, RAN_ONCE)
+    if alias in ("replica", "other"):  # Only the refused jobs wait for these.
+        expected = FIRST_JOB | {f"later {kind}": ending for kind, ending in FIRST_JOB.items()}
     if not WAITS[cause][ALIASES.index(alias)]:
         expected = dict.fromkeys(expected, FAILED)
     assert read_endings(site, first | later) == expected
+
+
+def test_a_full_database_of_one_customer_does_not_hold_back_the_others(site, start, failing, send):
+    start("ours", "theirs", slots=2)
+    with failing("full", "other"):
+        wait_for_claims([send(kind, kind, "other") for kind in FIRST_JOB])
+        healthy = {f"healthy {kind}": send(kind, f"healthy {kind}", "replica") for kind in FIRST_JOB}
+        assert read_endings(site, healthy) == dict.fromkeys(healthy, RAN_ONCE)
+
+
+def test_a_child_process_need_not_know_an_alias_that_another_has_added(site, start, failing, send):
+    start("ours", CHILD_MAX_JOBS=1)
+    with failing("full", "other"):
+        wait_for_claims([refused := send("added_alias", "refused", "other")])
+        assert read_endings(site, {"healthy": send("added_alias", "healthy", "replica")}) == {"healthy": RAN_ONCE}
+    wait_until(lambda: refused.status().is_finished, "the refused job finishes", seconds=120)
+    assert refused.status() is JobState.COMPLETED
+
+
+@pytest.mark.expects_errors("PoolTimeout")
+@pytest.mark.parametrize("has_pool", [False, True])
+def test_the_workers_test_leaves_the_last_connection_to_a_handlers_own_thread(
+    site, start, failing, send, databases, *, has_pool
+):
+    databases["other"]["OPTIONS"] = {"pool": {"min_size": 1, "timeout": 2}} if has_pool else {}
+    start("ours")
+    with failing("full", "other"):
+        wait_for_claims([handle := send("own_thread", "job", "other")])
+        run_sql(f"alter role {databases['other']['USER']} connection limit 1")
+        wait_until(lambda: handle.status().is_finished, "the job finishes", seconds=120)
+    assert handle.status() is JobState.COMPLETED
 
 
 def test_a_new_worker_tests_the_database_before_it_repeats_a_job(site, start, failing, send):

@@ -28,6 +28,7 @@ from django_pgbroker.worker.connection_budget import fit_connections
 from django_pgbroker.worker.handlers import hygiene, postponing
 from django_pgbroker.worker.handlers.outages import Outage
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
+from django_pgbroker.worker.shutdown import RECYCLED
 from django_pgbroker.worker.worker import Worker as RunningWorker
 from tests.fixtures.schedules import Schedules
 from tests.maintenance.waiting import wait_until
@@ -430,6 +431,20 @@ def test_jobs_wait_while_their_login_is_refused(declare, refuse_logins, start, c
     first = JobState.DEAD if at_most_once else JobState.COMPLETED
     assert [handle.status() for handle in handles] == [first, *[JobState.COMPLETED] * 3]
     assert "job.connection_unavailable" in caplog.text
+
+
+def test_jobs_that_wait_without_starting_do_not_count_towards_max_jobs(declare, refuse_logins, start):
+    count = declare("tests.count", max_attempts=1)(lambda: Queue.objects.count())  # noqa: PLW0108
+    running = start(concurrency=1, max_jobs=4)
+    wait_until(Worker.objects.exists, "the worker has started")
+    refuse_logins(True)
+
+    handles = [count.enqueue() for _ in range(3)]
+    wait_until(lambda: Execution.objects.count() > 10, "the jobs have waited more often than max_jobs")
+    refuse_logins(False)
+
+    assert running.join() == RECYCLED
+    assert {handle.status() for handle in handles} == {JobState.COMPLETED}
 
 
 @pytest.mark.parametrize(

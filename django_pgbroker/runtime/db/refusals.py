@@ -105,7 +105,7 @@ def try_again(refusal: DatabaseRefusal) -> DatabaseRefusal | None:
     except Exception as error:
         discard_connection(wrapper)
         return find_refusal(error)
-    if wrapper.vendor != "postgresql" or not _is_essential(refusal.alias):
+    if wrapper.vendor != "postgresql" or not is_essential(refusal.alias):
         return None
     try:
         # Always ask, because a pooler accepts logins while its server is down.
@@ -123,8 +123,12 @@ def _is_our_refused_write(error: BaseException) -> bool:
     return issubclass(type(error), BrokerDatabaseError) and any(map(is_write_refused, _walk_causes(error)))
 
 
-def _is_essential(alias: str | None) -> bool:
-    """Jobs wait for these databases. If another is down, their own retries decide."""
+def is_essential(alias: str | None) -> bool:
+    """Whole job types wait for these databases.
+
+    Another may serve only some of a type's jobs, as one customer's does. If it is full, only the refused job waits. If
+    it is down, the job's own retries decide.
+    """
     return alias == DEFAULT_DB_ALIAS or alias in get_settings().databases
 
 
@@ -139,7 +143,7 @@ def _explain_unopened(frame: FrameType, error: BaseException) -> tuple[Any, ...]
         error = _try_login(alias) or error  # Django's pool reports the same timeout if it can't connect.
     if is_out_of_connections(error):
         return _make_finding(alias, Refused.ANOTHER_CONNECTION, error)
-    return _make_finding(alias, Refused.LOGIN, error) if _is_essential(alias) else None
+    return _make_finding(alias, Refused.LOGIN, error) if is_essential(alias) else None
 
 
 def _try_login(alias: str) -> psycopg.Error | None:
@@ -176,7 +180,8 @@ def _is_server_read_only(connection: psycopg.Connection[Any]) -> bool:
 
 def _make_finding(alias: str | None, refused: Refused, error: BaseException) -> tuple[Any, ...]:
     problem = str(error).strip() if issubclass(type(error), Error | psycopg.Error) else quote_error(error)
-    return alias, refused.value, problem, list_users(alias) if alias and refused is not Refused.WRITE else []
+    users = list_users(alias) if alias and is_essential(alias) and refused is not Refused.WRITE else []
+    return alias, refused.value, problem, users
 
 
 def _find_alias(wrapper: BaseDatabaseWrapper, params: Any = None) -> str | None:

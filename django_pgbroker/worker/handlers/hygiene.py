@@ -20,6 +20,7 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from django_pgbroker.domain.failures.tracebacks import summarize_traceback
+from django_pgbroker.domain.refusals import Refused
 from django_pgbroker.runtime.db.connections import IDLE_SECONDS
 from django_pgbroker.runtime.db.django_connections import (
     drain_pool,
@@ -50,11 +51,13 @@ def clean_up_connections(error: BaseException | None = None, *, closes_all: bool
     """Discard this thread's connections with an open transaction and return their aliases.
 
     Pooled connections go back to their pool. ``closes_all`` discards every connection. If the handler's ``error`` came
-    from a standby, its PostgreSQL connections are discarded too. The query log that ``DEBUG`` keeps is reset.
+    from a standby, its PostgreSQL connections are discarded too. If the handler was refused another connection, this
+    thread's one to that database is closed, to make room. The query log that ``DEBUG`` keeps is reset.
     """
     left_open = []
-    if error is not None:
-        examine_error(error)  # This needs the failed session. The error keeps the result.
+    # This needs the failed session. The error keeps the result.
+    refusal = None if error is None else examine_error(error)
+    full_alias = refusal.alias if refusal and refusal.refused is Refused.ANOTHER_CONNECTION else None
     leave_standby(error)
     for wrapper in connections.all(initialized_only=True):
         leave_tenant_schema(wrapper)
@@ -70,7 +73,7 @@ def clean_up_connections(error: BaseException | None = None, *, closes_all: bool
             _discard(wrapper)
         elif closes_all:
             _discard(wrapper)
-        elif wrapper.settings_dict.get("OPTIONS", {}).get("pool"):
+        elif wrapper.alias == full_alias or wrapper.settings_dict.get("OPTIONS", {}).get("pool"):
             wrapper.close()
     return left_open
 

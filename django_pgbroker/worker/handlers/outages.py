@@ -63,7 +63,8 @@ class Outages:
             self._latest = {**self._latest, refusal.key: Outage(refusal)}
 
     def list_current(self) -> list[Outage]:
-        return [each for each in self._latest.values() if not each.is_over]
+        """Leave out an alias that a handler has added in another process, because it can't be tested here."""
+        return [each for each in self._latest.values() if not each.is_over and each.refusal.alias in connections]
 
     def has_ended(self, refusal: DatabaseRefusal) -> bool:
         return (outage := self._latest.get(refusal.key)) is not None and outage.is_over

@@ -20,7 +20,7 @@ from django_pgbroker.domain.refusals import DatabaseRefusal, Refused
 from django_pgbroker.domain.sensitive import WAITING_FOR_KEY
 from django_pgbroker.domain.states import WAITING_FOR_CONNECTION, JobState, Outcome, OutcomeCause
 from django_pgbroker.runtime.db.alias_users import identify_type
-from django_pgbroker.runtime.db.refusals import try_again
+from django_pgbroker.runtime.db.refusals import is_essential, try_again
 from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.handlers.outages import Outage, Outages
 
@@ -82,12 +82,14 @@ class ConnectionWaits:
         self._logged_at = -math.inf
 
     def note(self, claim: ClaimedJob, refusal: DatabaseRefusal, *, is_lost: bool = False) -> DatabaseRefusal:
-        """Keep the next jobs of this type from starting until the database works."""
+        """Keep the next jobs of this type from starting until the database works, if it is an essential one."""
         job_type = identify_type(claim)
         is_own_login = refusal.refused is Refused.LOGIN and refusal.alias == self._directory.database
         if is_lost and is_own_login and not refusal.applies_to(job_type):
             refusal = refusal._replace(lost_types=frozenset([job_type]))
-        self.outages.add(refusal := refusal.including(job_type))
+        if is_essential(refusal.alias):
+            refusal = refusal.including(job_type)
+        self.outages.add(refusal)
         return refusal
 
     def list_outages(self, claim: ClaimedJob) -> list[Outage]:
@@ -126,6 +128,9 @@ class ConnectionWaits:
                 return outage.refusal
             if refusal := try_again(known):
                 return self.note(claim, refusal)
+            if known.refused is Refused.ANOTHER_CONNECTION and runs > 1:
+                # The handler was refused after such a test too, so it probably needs this place for another thread.
+                connections[known.alias].close()
         return None
 
     def postpone(self, claim: ClaimedJob, refusal: DatabaseRefusal, *, has_started: bool) -> AttemptResult:
