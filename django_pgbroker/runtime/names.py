@@ -23,6 +23,9 @@ from django_pgbroker.store.gateway import CallerGateway, separate_transaction
 from django_pgbroker.store.names import Names, add_names, add_names_in_savepoint, find_lock_timeout, find_missing_names
 from django_pgbroker.tenancy import Scoped, active_scope
 
+#: The wait for a second connection. Without one, a new name blocks its other users until the transaction ends.
+_WAIT_SECONDS = 5.0
+
 #: A connection's attribute for the transaction that got no second one, and doesn't wait again for each further name.
 _REFUSED_IN = "pgbroker_without_second_connection"
 
@@ -139,7 +142,8 @@ def _add_during_transaction(gateway: CallerGateway, names: Names) -> None:
     try:
         if not (wrapper.in_atomic_block and vars(wrapper).get(_REFUSED_IN) is commit_callbacks(wrapper)):
             with suppress(NoSecondConnection):
-                return call_on_second_connection([gateway.alias], connecting, partial(add_names, names=names), start)
+                add = partial(add_names, names=names)
+                return call_on_second_connection([gateway.alias], connecting, add, start, _WAIT_SECONDS)
         vars(wrapper)[_REFUSED_IN] = commit_callbacks(wrapper)
         add_names_in_savepoint(gateway, names)
     except (DatabaseError, InterfaceError) as error:

@@ -116,6 +116,7 @@ def test_name_locked_by_open_transaction_raises_conflict_after_timeout(other, mo
 def test_without_a_second_connection_a_name_belongs_to_the_transaction(other, monkeypatch):
     monkeypatch.setattr(second_connections, "WAIT_SECONDS", 0.1)
     monkeypatch.setattr(second_connections, "_LOGIN_SECONDS", 0)
+    monkeypatch.setattr("django_pgbroker.runtime.names._WAIT_SECONDS", 0)
 
     for queue in ("kept", "undone"):
         with transaction.atomic(), no_more_connections():
@@ -130,10 +131,12 @@ def test_without_a_second_connection_a_name_belongs_to_the_transaction(other, mo
     assert other.execute("select count(*) from pgbroker.job").fetchone() == (2,)
 
 
-def test_a_slow_login_is_not_mistaken_for_a_full_pool(other, monkeypatch):
+@pytest.mark.parametrize(("login_seconds", "name_seconds"), [(60, 0), (0, 60)], ids=["slow login", "short shortage"])
+def test_a_name_waits_for_a_late_connection(other, monkeypatch, login_seconds, name_seconds):
     backend = type(connections["default"])
     connect = backend.get_new_connection
-    monkeypatch.setattr(second_connections, "_LOGIN_SECONDS", 60)
+    monkeypatch.setattr(second_connections, "_LOGIN_SECONDS", login_seconds)
+    monkeypatch.setattr("django_pgbroker.runtime.names._WAIT_SECONDS", name_seconds)
     monkeypatch.setattr(
         backend, "get_new_connection", lambda *args: time.sleep(second_connections.WAIT_SECONDS + 0.2) or connect(*args)
     )
@@ -146,6 +149,7 @@ def test_a_slow_login_is_not_mistaken_for_a_full_pool(other, monkeypatch):
 def test_without_a_second_connection_a_locked_name_leaves_the_transaction_usable(other, monkeypatch):
     monkeypatch.setattr(second_connections, "WAIT_SECONDS", 0.1)
     monkeypatch.setattr(second_connections, "_LOGIN_SECONDS", 0)
+    monkeypatch.setattr("django_pgbroker.runtime.names._WAIT_SECONDS", 0)
     monkeypatch.setattr("django_pgbroker.store.names._LONG_LOCK_TIMEOUT_MILLISECONDS", 50)
 
     with other.transaction(force_rollback=True), transaction.atomic():

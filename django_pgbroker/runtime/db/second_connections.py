@@ -28,8 +28,11 @@ def call_on_second_connection[C, T](
     connecting: AbstractContextManager[C],
     function: Callable[[C], T],
     start: Callable[[Callable[[], None]], object],
+    min_seconds: float = 0.0,
 ) -> T:
     """Return the result of ``function`` inside ``connecting``. ``start`` passes a call to the other thread.
+
+    The whole wait for the connection lasts at least ``min_seconds``.
 
     Raises:
         NoSecondConnection: Entering ``connecting``, which connects to the aliases, failed or took too long.
@@ -53,12 +56,13 @@ def call_on_second_connection[C, T](
                 future.set_exception(error if future.running() else NoSecondConnection())
 
     start(run)
+    not_before = time.monotonic() + min_seconds
     try:
         # Django's connect() goes on to run queries after the login, such as one for the time zone.
         deadline = time.monotonic() + (_LOGIN_SECONDS if logins else 0)
         while not (future.done() or any(each.connection for each in wrappers)) and time.monotonic() < deadline:
             wait([future], _CHECK_SECONDS)
-        wait([future], WAIT_SECONDS)
+        wait([future], max(WAIT_SECONDS, not_before - time.monotonic()))
     finally:
         future.cancel()
     if future.cancelled():
