@@ -27,7 +27,8 @@ class DatabaseRefusal(NamedTuple):
     Args:
         alias: ``None`` if the connection wasn't one of ``DATABASES``, so that a worker can't test it.
         job_types: The job types that are known to need what was refused.
-        lost_types: Those that only showed this by the failure of a job that can't be repeated.
+        has_lost_job: Whether the queue's own database has failed a job that can't be repeated. All such jobs then wait,
+            because a worker only learns from a failure that a job type needs the database.
         has_started: Whether the job's handler may have run.
         header: For a postponed job, the JSON to store as its ``REFUSAL_HEADER``.
     """
@@ -36,7 +37,7 @@ class DatabaseRefusal(NamedTuple):
     refused: Refused
     problem: str
     job_types: frozenset[JobTypeKey] = frozenset()
-    lost_types: frozenset[JobTypeKey] = frozenset()
+    has_lost_job: bool = False
     has_started: bool = True
     header: str | None = None
 
@@ -48,9 +49,13 @@ class DatabaseRefusal(NamedTuple):
     def applies_to(self, job_type: JobTypeKey) -> bool:
         return job_type in self.job_types or EVERY_JOB_TYPE in self.job_types
 
+    def covers(self, other: "DatabaseRefusal") -> bool:
+        """Return whether this holds back every job that the other refusal does."""
+        return self.key == other.key and self.job_types >= other.job_types and self.has_lost_job >= other.has_lost_job
+
     def including(self, *job_types: JobTypeKey) -> "DatabaseRefusal":
         return self._replace(job_types=self.job_types.union(job_types))
 
     def after(self, earlier: "DatabaseRefusal") -> "DatabaseRefusal":
         """Return this refusal with the job types of an earlier one in the same outage."""
-        return self.including(*earlier.job_types)._replace(lost_types=self.lost_types | earlier.lost_types)
+        return self.including(*earlier.job_types)._replace(has_lost_job=self.has_lost_job or earlier.has_lost_job)

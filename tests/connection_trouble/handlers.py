@@ -42,6 +42,7 @@ for suffix, options in {"": {}, "_once": {"at_most_once": True}}.items():
     job(f"trouble.thread{suffix}", **options)(write)
     job(f"trouble.process{suffix}", executor="process", **options)(write)
     job(f"trouble.async{suffix}", **options)(awrite)
+job("trouble.other_once", executor="process", at_most_once=True)(write)
 job("trouble.atomic", atomic=True)(write)
 job("trouble.free")(record)
 shared_task(name="write")(write)
@@ -94,6 +95,13 @@ class DatabaseResults(FilesystemBackend):
 
     def store_result(self, *args, **options):
         query("default")
+        return super().store_result(*args, **options)
+
+
+class FailingResults(FilesystemBackend):
+    def store_result(self, *args, **options):
+        if RECORDS.exists() and RECORDS.read_text().endswith("unstorable\n"):
+            raise FileNotFoundError("The folder for results is gone.")
         return super().store_result(*args, **options)
 
 

@@ -11,6 +11,7 @@ from secrets import token_hex
 import pytest
 
 from django_pgbroker import JobState, enqueue
+from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import Execution
 from tests.celery_broker.helpers import job_of
 from tests.fixtures.worker_logs import CONNECTION_ERRORS
@@ -123,6 +124,11 @@ def wait_for_claims(handles, count=1):
         wait_until(lambda h=handle, n=wanted: h.status().is_finished or claims[h].count() >= n, f"{handle} is claimed")
 
 
+def wait_until_tasks_are_held(site):
+    """Celery's worker doesn't postpone its tasks if the queue's own database refuses logins."""
+    wait_until(lambda: site.workers[-1].has_logged("celery.delivery_failed"), "Celery's worker holds its tasks")
+
+
 def read_endings(site, handles):
     wait_until(lambda: all(each.status().is_finished for each in handles.values()), "the jobs finish", seconds=120)
     return {name: (site.records.count(name), each.status()) for name, each in handles.items()}
@@ -137,10 +143,13 @@ def test_runs_and_final_state(site, start, failing, send, *, cause, alias):
         first = {kind: send(kind, kind, alias) for kind in FIRST_JOB}
         wait_for_claims(first.values())
         later = {f"later {kind}": send(kind, f"later {kind}", alias) for kind in FIRST_JOB}
-        wait_for_claims([*first.values(), *later.values()])
+        are_tasks_held = alias == "jobs" and cause not in ("full", "read_only")
+        wait_for_claims([each for name, each in (first | later).items() if not are_tasks_held or "theirs" not in name])
         enqueue("trouble.free", {"name": "needs no database"}, queue="ours")
         site.send("free", "needs no database", queue="theirs")
-        site.wait_for("needs no database", times=2)
+        if are_tasks_held:
+            wait_until_tasks_are_held(site)
+        site.wait_for("needs no database", times=1 if are_tasks_held else 2)
 
     expected = FIRST_JOB | dict.fromkeys(later, RAN_ONCE)
     if alias == "jobs" and cause != "read_only":
@@ -149,7 +158,10 @@ def test_runs_and_final_state(site, start, failing, send, *, cause, alias):
         expected = FIRST_JOB | {f"later {kind}": ending for kind, ending in FIRST_JOB.items()}
     if not WAITS[cause][ALIASES.index(alias)]:
         expected = dict.fromkeys(expected, FAILED)
-    assert read_endings(site, first | later) == expected
+    endings = read_endings(site, first | later)
+    if are_tasks_held and {endings["thread_once"], endings["async_once"]} == {FAILED, RAN_ONCE}:
+        expected |= {name: endings[name] for name in ("thread_once", "async_once")}  # The first held back the other.
+    assert endings == expected
 
 
 def test_a_full_database_of_one_customer_does_not_hold_back_the_others(site, start, failing, send):
@@ -203,13 +215,41 @@ def test_a_new_child_process_knows_of_the_outage(site, start, failing, send):
     assert read_endings(site, handles) == {"a": FAILED, "b": RAN_ONCE, "c": RAN_ONCE}
 
 
-@pytest.mark.parametrize(("alias", "endings"), [("jobs", {FAILED: 3, RAN_ONCE: 3}), ("default", {FAILED: 6})])
+@pytest.mark.parametrize(("alias", "endings"), [("jobs", {FAILED: 1, RAN_ONCE: 5}), ("default", {FAILED: 6})])
 def test_unknown_task_types_only_wait_for_the_queues_own_database(site, start, failing, send, *, alias, endings):
     start("theirs")
     with failing("login", alias):
         handles = {name: send("theirs", name, alias, f"write_{name}") for name in "012345"}
-        wait_for_claims(handles.values())
+        if alias == "jobs":
+            wait_until_tasks_are_held(site)
+        else:
+            wait_for_claims(handles.values())
     assert Counter(read_endings(site, handles).values()) == endings
+    # They have kept their order, and haven't been postponed.
+    assert [each for each in site.records if each in handles] == list(handles)
+    assert not Execution.objects.filter(outcome=Outcome.SNOOZED).exists()
+
+
+def test_other_at_most_once_types_wait_after_the_queues_own_database_has_failed_one(site, start, failing, send):
+    start("ours")
+    with failing("login", "jobs"):
+        wait_for_claims([first := send("process_once", "first", "jobs")])
+        wait_for_claims([other := send("other_once", "other", "jobs")])
+    assert read_endings(site, {"first": first, "other": other}) == {"first": FAILED, "other": RAN_ONCE}
+
+
+@pytest.mark.expects_errors("FileNotFoundError")
+def test_an_error_of_another_result_backend_does_not_make_tasks_need_the_sites_database(
+    site, start, failing, monkeypatch
+):
+    assert site.app.backend  # This process keeps the plain backend.
+    with monkeypatch.context() as patch:
+        url = f"tests.connection_trouble.handlers.FailingResults+{site.app.conf.result_backend}"
+        patch.setitem(site.app.conf, "result_backend", url)
+        start("theirs")
+    with failing("login", "default"):
+        for name, ending in {"unstorable": FAILED, "next": RAN_ONCE}.items():
+            assert read_endings(site, {name: job_of(site.send("free", name, queue="theirs"))}) == {name: ending}
 
 
 @pytest.mark.parametrize("kind", ["ours", "theirs"])

@@ -64,7 +64,8 @@ class Outages:
 
     def list_current(self) -> list[Outage]:
         """Leave out an alias that a handler has added in another process, because it can't be tested here."""
-        return [each for each in self._latest.values() if not each.is_over and each.refusal.alias in connections]
+        current = [each for each in self._latest.values() if not each.is_over]
+        return [each for each in current if each.refusal.alias in connections.settings]
 
     def has_ended(self, refusal: DatabaseRefusal) -> bool:
         return (outage := self._latest.get(refusal.key)) is not None and outage.is_over

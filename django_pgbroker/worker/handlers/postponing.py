@@ -35,10 +35,6 @@ _MIN_DELAY_SECONDS = 1.0
 _WAIT_FACTOR, _MAX_DELAY_SECONDS = 1.2, 60.0
 _REPEAT_FACTOR, _MAX_REPEAT_DELAY_SECONDS = 3.0, 300.0
 
-#: A new worker doesn't know which job types need a database. Once this many have lost a job because the queue's
-#: own database refuses logins, all types wait whose jobs can't be repeated.
-_MAX_LOST_TYPES = 3
-
 #: Both delays have reached their maximum by then.
 _MAX_COUNT = 50
 
@@ -83,14 +79,16 @@ class ConnectionWaits:
 
     def note(self, claim: ClaimedJob, refusal: DatabaseRefusal, *, is_lost: bool = False) -> DatabaseRefusal:
         """Keep the next jobs of this type from starting until the database works, if it is an essential one."""
-        job_type = identify_type(claim)
-        is_own_login = refusal.refused is Refused.LOGIN and refusal.alias == self._directory.database
-        if is_lost and is_own_login and not refusal.applies_to(job_type):
-            refusal = refusal._replace(lost_types=frozenset([job_type]))
+        if is_lost and self.is_own_login(refusal):
+            refusal = refusal._replace(has_lost_job=True)
         if is_essential(refusal.alias):
-            refusal = refusal.including(job_type)
+            refusal = refusal.including(identify_type(claim))
         self.outages.add(refusal)
         return refusal
+
+    def is_own_login(self, refusal: DatabaseRefusal) -> bool:
+        """Return whether the queue's own database refuses logins."""
+        return refusal.refused is Refused.LOGIN and refusal.alias == self._directory.database
 
     def list_outages(self, claim: ClaimedJob) -> list[Outage]:
         """Return the outages of the databases that this job or its type has needed."""
@@ -102,10 +100,7 @@ class ConnectionWaits:
             for each in outages
             if each.refusal.applies_to(identify_type(claim))
             or (earlier and earlier.key == each.refusal.key)
-            or (
-                len(each.refusal.lost_types) >= _MAX_LOST_TYPES
-                and not can_repeat(self._directory.job_types[claim.job_type_id])
-            )
+            or (each.refusal.has_lost_job and not can_repeat(self._directory.job_types[claim.job_type_id]))
         ]
 
     def list_refusals(self, claim: ClaimedJob) -> list[DatabaseRefusal]:
@@ -135,7 +130,7 @@ class ConnectionWaits:
 
     def postpone(self, claim: ClaimedJob, refusal: DatabaseRefusal, *, has_started: bool) -> AttemptResult:
         """Return the job's outcome. Its run time is the pause, so that the worker doesn't prefetch many such jobs."""
-        self._log(self._directory.identify(claim), refusal)
+        self.log(claim, refusal)
         _, runs, waits = _read_header(claim)
         delay = min(_MIN_DELAY_SECONDS * _WAIT_FACTOR**waits, _MAX_DELAY_SECONDS)
         if has_started:
@@ -150,7 +145,7 @@ class ConnectionWaits:
         refusal = refusal._replace(has_started=has_started, header=json.dumps(header))
         return result._replace(run_microseconds=int(pause * 1_000_000), refusal=refusal)
 
-    def _log(self, about: JobIdentity, refusal: DatabaseRefusal) -> None:
+    def log(self, claim: ClaimedJob, refusal: DatabaseRefusal) -> None:
         if (now := time.monotonic()) - self._logged_at < _LOG_INTERVAL_SECONDS:
             return
         self._logged_at = now
@@ -161,6 +156,7 @@ class ConnectionWaits:
             "restart the worker with the new one."
         )
         with suppress(Exception):
+            about = self._directory.identify(claim)
             telemetry.warning(self._event, f"{message} Error: {refusal.problem}", about=about, alias=refusal.alias)
 
 

@@ -328,11 +328,16 @@ class CeleryPool:
                 break
             if self._has_worker_exited or not self._may_begin(claim) or self._job_link.find_stop(claim.lease_token):
                 self._results.append(release(claim))
-            elif refusal := self._find_refusal(claim):
+            elif not (refusal := self._find_refusal(claim)):
+                claims.append(claim)
+            elif self._connection_waits.is_own_login(refusal):
+                # Nearly all tasks need that database. Postponed, they would lose their order and start late.
+                self._connection_waits.log(claim, refusal)
+                self._backlog.appendleft(claim)
+                break
+            else:
                 result = self._connection_waits.postpone(claim, refusal, has_started=False)
                 self._postponed.append((time.monotonic() + pause_seconds(result), result))
-            else:
-                claims.append(claim)
         return claims
 
     def _find_refusal(self, claim: ClaimedJob) -> DatabaseRefusal | None:

@@ -291,7 +291,7 @@ class ProcessPool:
     def _update_refusals(self, claim: ClaimedJob, result: AttemptResult) -> None:
         """Keep a refusal for the other children, until a job that needs its database has run."""
         if refusal := result.refusal:
-            if not any(each.key == refusal.key and each.job_types >= refusal.job_types for each in self._refusals):
+            if not any(each.covers(refusal) for each in self._refusals):
                 self._refusals += (refusal,)
         elif result.outcome is not Outcome.RELEASED:
             self._refusals = tuple(each for each in self._refusals if not each.applies_to(identify_type(claim)))
