@@ -209,7 +209,7 @@ def raise_at_once(self):
         (retry_with_error, {"keep": "failures"}, JobState.DEAD),
         (retry_with_own_maximum, {"max_retries": None}, JobState.DEAD),
         (replace_the_error, {}, JobState.DEAD),
-        (retry_once, {"max_retries": 1}, JobState.DEAD),
+        (retry_once, {"max_retries": 1}, JobState.COMPLETED),
         (retry_once, {}, JobState.COMPLETED),
         (raise_at_once, {"autoretry_for": (KeyError,), "retry_kwargs": {"max_retries": 1}}, JobState.DEAD),
         (raise_at_once, {"autoretry_for": (OSError,)}, JobState.COMPLETED),

@@ -57,11 +57,10 @@ def read_context(request: Any) -> dict[str, Any]:
 
 
 def describe_expected(task: Any, error: BaseException, retries: int) -> str | None:
-    """Return the job's result if it completes: the task's ``throws`` lists this error, and it hasn't given up."""
+    """Return the job's result if it completes: the task's ``throws`` lists this error, unless ``retry()`` gave up."""
     if not (task.throws and isinstance(error, task.throws)):
         return None
-    has_given_up = retries and (retries == task.max_retries or _is_from_retry(error))
-    return None if has_given_up else f"Raised expected {quote_error(error)}"
+    return None if retries and _is_from_retry(error) else f"Raised expected {quote_error(error)}"
 
 
 def _is_from_retry(error: BaseException | None) -> bool:
