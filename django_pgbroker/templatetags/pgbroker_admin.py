@@ -24,6 +24,11 @@ def page_start(context: template.Context) -> str:
 
 
 @register.simple_tag
+def is_theme_replaced() -> bool:
+    return bool(_is_theme_replaced())
+
+
+@register.simple_tag
 def page_end() -> str:
     return SafeString("</div>") if _is_theme_replaced() else ""
 

@@ -13,6 +13,7 @@ from django.forms import Media
 from django_pgbroker.admin.base import ReadOnlyAdmin
 from django_pgbroker.models import Worker
 from tests import factories
+from tests.admin.action_urls import action_url
 from tests.admin.pages import detail_url, list_url
 
 LIST_BLOCKS = ["search", "filters", "date_hierarchy", "result_list", "pagination"]
@@ -200,3 +201,15 @@ def test_only_a_theme_that_replaces_djangos_gets_other_markup(
 
     page = operator.get(list_url("execution")).content
     assert (b'id="changelist-filter"' in page, b"pgb-job-filters" in page) == (has_djangos_list, not has_djangos_list)
+
+
+def test_a_project_can_remove_the_heading_of_a_confirmation_page(operator, worker_admin, tmp_path):
+    base = '{% extends "admin/base_site.html" %}{% block content_title %}{% endblock %}'
+    write(tmp_path / "admin/base_site.html", base)
+    url = action_url("job", factories.JobFactory(), "postpone")
+
+    response = operator.post(url)
+
+    content = response.content.decode().partition('id="content"')[2]
+    assert response.context["title"] not in content.partition('id="content-main"')[0]
+    assert 'id="content-main"' in content
