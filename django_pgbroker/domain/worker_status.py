@@ -76,8 +76,16 @@ class LiveWorker(NamedTuple):
     def has_paused(self, queue: str, job_type_id: int) -> bool:
         return queue in self.paused_queues and job_type_id in self.job_type_ids
 
+    def is_throttled(self, job_type_id: int) -> bool:
+        return name_throttle(job_type_id) in self.full_executors
+
     def is_busy(self, executor: str | None) -> bool:
         return self.running_count >= self.concurrency or executor in self.full_executors
+
+
+def name_throttle(job_type_id: int) -> str:
+    """Return what a worker lists beside its full executors while its own rate limit for a job type has no token."""
+    return f"throttle {job_type_id}"
 
 
 def describe_queues(queues: object) -> str:

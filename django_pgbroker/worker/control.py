@@ -9,6 +9,7 @@ from django_pgbroker.domain.job_logs import StackCause
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import ClaimedJob, ControlCommands
 from django_pgbroker.domain.stops import Stop, StopKind
+from django_pgbroker.domain.worker_status import name_throttle
 from django_pgbroker.runtime.db.listener import BREAKERS_CHANGED, read_cancel
 from django_pgbroker.worker.claims import release_matching
 from django_pgbroker.worker.fetching.fetcher import Dispatcher
@@ -70,7 +71,10 @@ class Controller:
         return self._pools.running_ids()
 
     def full_executors(self) -> list[str]:
-        return [kind.value for kind in self._dispatcher.full_pools()]
+        now, job_types = time.monotonic(), self._session.directory.job_types
+        empty = {name for name, each in self._session.options.throttles.items() if not each.count_tokens(now)}
+        throttles = [name_throttle(key) for key, each in job_types.items() if each.name in empty] if empty else []
+        return [*(kind.value for kind in self._dispatcher.full_pools()), *throttles]
 
     def on_notification(self, payload: str | None) -> None:
         """Wake a queue's pollers. For a cancellation or a breaker change, send a heartbeat to fetch the details."""

@@ -9,6 +9,8 @@ from django.db import transaction
 import django_pgbroker as broker
 from django_pgbroker import JobState
 from django_pgbroker.models import ArchivedJob, Job, Limit
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.live_workers import list_live_workers
 from tests.celery_broker.helpers import job_of
 from tests.celery_worker.workers import WAIT
 from tests.maintenance.waiting import wait_until
@@ -73,6 +75,19 @@ def test_a_worker_sets_its_own_limit(site, how):
     site.start("-P solo")
     wait_until_all_complete()
     assert count_marks(site, worker) == 1
+
+
+def test_a_limit_that_is_raised_at_startup_replaces_the_declared_one(site):
+    site.start(CELERY_LIMITS_ITSELF="raised")
+    assert [site.call("limited") for _ in range(3)] == ["ran"] * 3
+
+
+def test_a_worker_reports_its_own_limit_so_that_the_wait_is_no_stall(site):
+    worker = site.start("-P threads -c 3", CELERY_LIMITS_ITSELF="worker_ready", **SHORT_LEASE)
+    assert_one_runs(site, worker)
+    type_id = Job.objects.first().job_type_id
+
+    wait_until(lambda: list_live_workers(CallerGateway("default"))[0].is_throttled(type_id), "a heartbeat reports it")
 
 
 def test_a_limit_can_change_without_a_command(site):

@@ -107,6 +107,7 @@ def test_two_runs_of_cron_are_enough(site, rows, worker):
         """worker set paused_queues = '["default"]'""",
         "worker set running_count = concurrency",
         """worker set concurrency = 110, full_executors = '["thread"]'""",
+        "worker set full_executors = (select jsonb_agg('throttle ' || id) from pgbroker.job_type)",
         "worker set draining_at = now()",
         "worker set job_type_ids = '{}'",
         """worker set queues = '{"other": 1}'""",

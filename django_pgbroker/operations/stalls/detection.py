@@ -6,6 +6,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from django_pgbroker.domain.alerts.rules import TOLERANCE
+from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.stalls import DueJob, Watch, update_watch
 from django_pgbroker.domain.states import JobState, OutcomeCause
 from django_pgbroker.domain.worker_status import LiveWorker
@@ -111,11 +112,12 @@ class _Room:
 
     def existed(self, job: DueJob, workers: Sequence[LiveWorker]) -> bool:
         executor = find_executor(job.job_type, job.queue)
+        workers = [each for each in workers if not each.is_throttled(job.job_type_id)]
         has_room = not job.is_at_limit and any(self._has_room(each, executor) for each in workers)
         return has_room or self._is_overtaken(job, {each.id for each in workers})
 
     def _has_room(self, worker: LiveWorker, executor: str | None) -> bool:
-        if worker.is_busy(executor) or (executor is None and worker.full_executors):
+        if worker.is_busy(executor) or (executor is None and any(map(worker.is_busy, ExecutorKind))):
             return False
         if self._now - worker.heartbeat_at >= TOLERANCE:  # One heartbeat must not count as both readings.
             return False

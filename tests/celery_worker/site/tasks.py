@@ -238,6 +238,8 @@ class ReplaceBucket(bootsteps.StartStopStep):
 match getattr(settings, "CELERY_LIMITS_ITSELF", None):
     case "worker_ready":
         signals.worker_ready.connect(lambda sender, **_: limit_marks(sender), weak=False)
+    case "raised":
+        signals.celeryd_after_setup.connect(lambda **_: setattr(limited, "rate_limit", "100/s"), weak=False)
     case "created":
         app.steps["worker"].add(LimitWhenCreated)
     case "started":

@@ -3,6 +3,7 @@
 A task's declared limit and a command for all workers are stored in the database. Any other change is the worker's own.
 """
 
+import math
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -29,6 +30,13 @@ class RateLimits:
 
     def find_declared(self, name: str) -> Any:
         return self._declared.setdefault(name, self._tasks[name].rate_limit)
+
+    def declare_raised(self) -> None:
+        """Treat a limit that was raised while the worker started as declared. As its own, it would have no effect."""
+        for name, task in self._tasks.items():
+            if 0 < _parse(self.find_declared(name)) < (_parse(task.rate_limit) or math.inf):
+                self._declared[name] = task.rate_limit
+                self._worker.consumer.task_buckets.pop(name, None)  # It may have been made for the old value.
 
     @contextmanager
     def as_declared(self) -> Iterator[None]:

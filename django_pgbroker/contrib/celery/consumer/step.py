@@ -124,6 +124,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         signals.task_revoked.connect(self._on_revoked)
         self.control_queue = worker.app.control.mailbox.get_queue(worker.hostname).name
         self._rate_limits: RateLimits = worker.pgbroker_rate_limits
+        self._rate_limits.declare_raised()
         worker.consumer.disable_rate_limits = True  # Tasks wait for them in the database.
 
         ours, theirs = zip(*(Link.pair() for _ in range(1 + len(get_settings().databases))), strict=True)
