@@ -13,8 +13,8 @@ from django.forms import Media
 from django_pgbroker.admin.base import ReadOnlyAdmin
 from django_pgbroker.models import Worker
 from tests import factories
-from tests.admin.action_urls import action_url
 from tests.admin.pages import detail_url, list_url
+from tests.admin.test_action_pages import action_url
 
 LIST_BLOCKS = ["search", "filters", "date_hierarchy", "result_list", "pagination"]
 DETAIL_BLOCKS = ["form_top", "field_sets", "after_field_sets", "after_related_objects", "submit_buttons_bottom"]
