@@ -27,8 +27,8 @@ class DatabaseRefusal(NamedTuple):
     Args:
         alias: ``None`` if the connection wasn't one of ``DATABASES``, so that a worker can't test it.
         job_types: The job types that are known to need what was refused.
-        has_lost_job: Whether the queue's own database has failed a job that can't be repeated. All such jobs then wait,
-            because a worker only learns from a failure that a job type needs the database.
+        has_lost_job: Whether a job that can't be repeated has failed. All such jobs then wait while the queue's own
+            database refuses logins, because a worker only learns from a failure that a job type needs a database.
         has_started: Whether the job's handler may have run.
         header: For a postponed job, the JSON to store as its ``REFUSAL_HEADER``.
     """

@@ -238,16 +238,32 @@ def test_other_at_most_once_types_wait_after_the_queues_own_database_has_failed_
     assert read_endings(site, {"first": first, "other": other}) == {"first": FAILED, "other": RAN_ONCE}
 
 
+@pytest.mark.parametrize("alias", ["default", "replica"])
+@pytest.mark.parametrize("queue", ["ours", "theirs"])
+def test_one_job_is_lost_if_another_alias_fails_together_with_the_queues(site, start, failing, send, *, queue, alias):
+    start(queue)
+    with failing("login", "jobs"), failing("login", alias):
+        if queue == "theirs":
+            handles = {name: send("theirs", name, alias, f"write_{name}") for name in "012"}
+            wait_until_tasks_are_held(site)
+        else:
+            wait_for_claims([first := send("process_once", "0", alias)])
+            handles = {"0": first} | {name: send("other_once", name, alias) for name in "12"}
+            wait_for_claims(handles.values())
+    assert read_endings(site, handles) == {"0": FAILED, "1": RAN_ONCE, "2": RAN_ONCE}
+
+
 @pytest.mark.expects_errors("FileNotFoundError")
-def test_an_error_of_another_result_backend_does_not_make_tasks_need_the_sites_database(
-    site, start, failing, monkeypatch
+@pytest.mark.parametrize(("cause", "alias"), [("login", "default"), ("full", "jobs")])
+def test_an_error_of_another_result_backend_does_not_make_tasks_need_a_database(
+    site, start, failing, monkeypatch, *, cause, alias
 ):
     assert site.app.backend  # This process keeps the plain backend.
     with monkeypatch.context() as patch:
         url = f"tests.connection_trouble.handlers.FailingResults+{site.app.conf.result_backend}"
         patch.setitem(site.app.conf, "result_backend", url)
         start("theirs")
-    with failing("login", "default"):
+    with failing(cause, alias):
         for name, ending in {"unstorable": FAILED, "next": RAN_ONCE}.items():
             assert read_endings(site, {name: job_of(site.send("free", name, queue="theirs"))}) == {name: ending}
 

@@ -11,7 +11,6 @@ from celery.exceptions import Ignore, Reject, TaskRevokedError, TimeLimitExceede
 from celery.worker import state as worker_state
 from django.db import DEFAULT_DB_ALIAS, Error
 
-from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.consumer.link import Finished
 from django_pgbroker.contrib.celery.consumer.prefork import PreforkTask, Whereabouts
 from django_pgbroker.contrib.celery.names import job_type_name
@@ -171,12 +170,11 @@ class Attempt:
                 )
                 return self._lose(Outcome.LOST, WORKER_LOST, str(error))._replace(is_reported=not is_terminated)
         finished = describe_failure(error, traceback, is_requeued=self._is_requeued)
-        if isinstance(error, Reject):
+        if isinstance(error, Reject) or not (finished.result.refusal or isinstance(error, Error)):
             return finished
         # This error is from outside the task, usually from the result backend. It may have lost its frames on the way
-        # from a child process, so let a test decide. Only a database error points to the site's database.
-        alias = DEFAULT_DB_ALIAS if isinstance(error, Error) else get_settings().database
-        refusal = finished.result.refusal or DatabaseRefusal(alias, Refused.LOGIN, quote_error(error))
+        # from a child process, so let a test decide.
+        refusal = finished.result.refusal or DatabaseRefusal(DEFAULT_DB_ALIAS, Refused.LOGIN, quote_error(error))
         return finished._replace(result=finished.result._replace(refusal=refusal.including(EVERY_JOB_TYPE)))
 
     def _lose(self, outcome: Outcome, error_class: str, reason: str) -> Finished:

@@ -83,6 +83,14 @@ def examine_task_error(error: BaseException | None) -> DatabaseRefusal | None:
     return None
 
 
+def has_failed_login(error: BaseException) -> bool:
+    """Return whether any alias couldn't be opened, also one that jobs don't wait for, unless it was only full."""
+    with suppress(Exception):
+        causes = [cause for leaf in walk_leaves(error) for cause in _walk_causes(leaf)]
+        return any(_find_unopened(each) and not is_out_of_connections(each) for each in causes)
+    return False
+
+
 def apply_to_every_job_type(error: BaseException) -> None:
     """Record that the refusal in an error, if there is one, isn't specific to its job."""
     if find_refusal(error):

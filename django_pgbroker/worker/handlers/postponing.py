@@ -86,6 +86,16 @@ class ConnectionWaits:
         self.outages.add(refusal)
         return refusal
 
+    def suspect_own_database(self) -> None:
+        """Call this if a job that can't be repeated may have been refused a login, on whichever alias.
+
+        Aliases often share a server or a password, so such jobs wait until a test of the queue's own has succeeded.
+        """
+        alias = self._directory.database
+        known = [each.refusal for each in self.outages.list_current() if self.is_own_login(each.refusal)]
+        problem = known[0].problem if known else f"The database {alias!r} hasn't answered a test yet."
+        self.outages.add(DatabaseRefusal(alias, Refused.LOGIN, problem, has_lost_job=True))
+
     def is_own_login(self, refusal: DatabaseRefusal) -> bool:
         """Return whether the queue's own database refuses logins."""
         return refusal.refused is Refused.LOGIN and refusal.alias == self._directory.database
@@ -100,7 +110,11 @@ class ConnectionWaits:
             for each in outages
             if each.refusal.applies_to(identify_type(claim))
             or (earlier and earlier.key == each.refusal.key)
-            or (each.refusal.has_lost_job and not can_repeat(self._directory.job_types[claim.job_type_id]))
+            or (
+                each.refusal.has_lost_job
+                and self.is_own_login(each.refusal)
+                and not can_repeat(self._directory.job_types[claim.job_type_id])
+            )
         ]
 
     def list_refusals(self, claim: ClaimedJob) -> list[DatabaseRefusal]:

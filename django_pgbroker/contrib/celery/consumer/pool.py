@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
 import psycopg
-from django.db import connections
+from django.db import OperationalError, connections
 
 from django_pgbroker import telemetry
 from django_pgbroker.contrib.celery.app import get_app
@@ -36,6 +36,7 @@ from django_pgbroker.contrib.celery.retries import make_cursor, read_attempt
 from django_pgbroker.contrib.celery.revocations import is_revoked
 from django_pgbroker.domain.attempt_results import decide_after_child_death, decide_after_error, release
 from django_pgbroker.domain.executor_kinds import ExecutorKind
+from django_pgbroker.domain.failures.classification import name_class
 from django_pgbroker.domain.failures.no_retry import forbid_retry, refuse_repeat
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.refusals import DatabaseRefusal, Refused
@@ -341,7 +342,8 @@ class CeleryPool:
         return claims
 
     def _find_refusal(self, claim: ClaimedJob) -> DatabaseRefusal | None:
-        for outage in self._connection_waits.list_outages(claim):
+        waits = self._connection_waits
+        for outage in sorted(waits.list_outages(claim), key=lambda each: not waits.is_own_login(each.refusal)):
             database = connections.settings[outage.refusal.alias or ""]
             # Children that keep their connections may be what fills the server, and can still run the task.
             keeps_connections = database["CONN_MAX_AGE"] != 0 or database["OPTIONS"].get("pool")
@@ -411,13 +413,21 @@ class CeleryPool:
                 already_reported.append(claim.id)
             # Celery has logged the error, and a second one would reach the project's error tracker too.
             log_outcome(self._directory.identify(claim), claim, result, is_muted=finished.is_reported)
-        if result.refusal:
-            self._connection_waits.note(claim, result.refusal, is_lost=result.next_state.is_finished)
+        self._note_refusal(claim, result)
         if finished.retry:
             self._job_link.mark_has_steps(claim.id, claim.lease_token)
             self._retries.append((claim, json.dumps(make_cursor(claim, {}, finished.retry)), result))
         else:
             self._results.append(result)
+
+    def _note_refusal(self, claim: ClaimedJob, result: AttemptResult) -> None:
+        if refusal := result.refusal:
+            self._connection_waits.note(claim, refusal)
+            may_be_login = refusal.refused is Refused.LOGIN
+        else:  # The error has lost its frames, so a failed login to another alias looks like any other.
+            may_be_login = result.error is not None and result.error.error_class == name_class(OperationalError)
+        if may_be_login:
+            self._connection_waits.suspect_own_database()
 
     def _decide_loss(self, claim: ClaimedJob) -> AttemptResult:
         job_type = self._directory.job_types[claim.job_type_id]
