@@ -101,7 +101,7 @@ class ConnectionWaits:
         return refusal.refused is Refused.LOGIN and refusal.alias == self._directory.database
 
     def list_outages(self, claim: ClaimedJob) -> list[Outage]:
-        """Return the outages of the databases that this job or its type has needed."""
+        """Return the outages of the databases that this job may need."""
         if not (outages := self.outages.list_current()):
             return outages
         earlier, _, _ = _read_header(claim)

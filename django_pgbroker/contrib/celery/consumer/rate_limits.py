@@ -1,6 +1,7 @@
 """Tell a worker's own rate limits from those that all workers share, in its main process.
 
-A task's declared limit and a command for all workers are stored in the database. Any other change is the worker's own.
+A task's declared limit, one that was raised at startup, and a command for all workers are stored in the database. Any
+other change is the worker's own.
 """
 
 import math
