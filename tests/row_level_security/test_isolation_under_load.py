@@ -89,7 +89,8 @@ def test_the_triggers_count_foreign_writes(start, writer, violations):
     "operations",
     [pytest.param(500, marks=pytest.mark.slow), pytest.param(int(DRILL_SECONDS * 500), marks=pytest.mark.drill)],
 )
-@pytest.mark.expects_errors("job.dead")
+# On Python 3.15, asyncio logs the error of a sync_to_async call that ends just as its job's task is cancelled.
+@pytest.mark.expects_errors("job.dead", "JobStopped", "QueryCanceled", "OperationalError")
 def test_no_foreign_row_is_read_or_changed(start, operations):
     workers = [start("worker", "pgbroker_worker", "--concurrency=3").wait_until_ready() for _ in range(2)]
     code = "from tests.row_level_security.load.client import Client; Client({!r}, {}).run({})"
