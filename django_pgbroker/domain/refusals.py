@@ -28,7 +28,7 @@ class DatabaseRefusal(NamedTuple):
         alias: ``None`` if the connection wasn't one of ``DATABASES``, so that a worker can't test it.
         job_types: The job types that are known to need what was refused.
         has_lost_job: Whether a job that can't be repeated has failed. All such jobs then wait while the queue's own
-            database refuses logins, because a worker only learns from a failure that a job type needs a database.
+            database refuses to connect, because a worker only learns from a failure that a job type needs a database.
         has_started: Whether the job's handler may have run.
         header: For a postponed job, the JSON to store as its ``REFUSAL_HEADER``.
     """
@@ -45,6 +45,11 @@ class DatabaseRefusal(NamedTuple):
     def key(self) -> tuple[str | None, bool]:
         """Equal for the refusals that one test covers."""
         return self.alias, self.refused is Refused.WRITE
+
+    @property
+    def is_suspicion(self) -> bool:
+        """Whether a job has failed, but none is known to have been refused by this database."""
+        return self.has_lost_job and not self.job_types
 
     def applies_to(self, job_type: JobTypeKey) -> bool:
         return job_type in self.job_types or EVERY_JOB_TYPE in self.job_types

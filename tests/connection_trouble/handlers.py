@@ -63,6 +63,14 @@ def write_and_explain(name, alias):
         raise ValueError(f"order 7: {error}") from None
 
 
+@shared_task(name="time_out")
+def time_out(name, alias):
+    record(name)
+    with transaction.atomic(alias):
+        query(alias, "set local statement_timeout = 10")
+        query(alias, "select pg_sleep(60)")
+
+
 @job("trouble.eager")
 def write_eagerly(name, alias):
     current_app.tasks["write"].apply([name, alias]).get()

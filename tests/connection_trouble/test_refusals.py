@@ -159,7 +159,11 @@ def test_runs_and_final_state(site, start, failing, send, *, cause, alias):
     if not WAITS[cause][ALIASES.index(alias)]:
         expected = dict.fromkeys(expected, FAILED)
     endings = read_endings(site, first | later)
-    if are_tasks_held and {endings["thread_once"], endings["async_once"]} == {FAILED, RAN_ONCE}:
+    if (
+        alias == "jobs"
+        and cause != "read_only"
+        and {endings["thread_once"], endings["async_once"]} == {FAILED, RAN_ONCE}
+    ):
         expected |= {name: endings[name] for name in ("thread_once", "async_once")}  # The first held back the other.
     assert endings == expected
 
@@ -230,19 +234,22 @@ def test_unknown_task_types_only_wait_for_the_queues_own_database(site, start, f
     assert not Execution.objects.filter(outcome=Outcome.SNOOZED).exists()
 
 
-def test_other_at_most_once_types_wait_after_the_queues_own_database_has_failed_one(site, start, failing, send):
+@pytest.mark.parametrize("cause", ["login", "full"])
+def test_other_at_most_once_types_wait_after_the_queues_own_database_has_failed_one(site, start, failing, send, cause):
     start("ours")
-    with failing("login", "jobs"):
+    with failing(cause, "jobs"):
         wait_for_claims([first := send("process_once", "first", "jobs")])
         wait_for_claims([other := send("other_once", "other", "jobs")])
     assert read_endings(site, {"first": first, "other": other}) == {"first": FAILED, "other": RAN_ONCE}
 
 
 @pytest.mark.parametrize("alias", ["default", "replica"])
-@pytest.mark.parametrize("queue", ["ours", "theirs"])
-def test_one_job_is_lost_if_another_alias_fails_together_with_the_queues(site, start, failing, send, *, queue, alias):
+@pytest.mark.parametrize(("queue", "cause"), [("ours", "login"), ("ours", "full"), ("theirs", "login")])
+def test_one_job_is_lost_if_another_alias_fails_together_with_the_queues(
+    site, start, failing, send, *, queue, cause, alias
+):
     start(queue)
-    with failing("login", "jobs"), failing("login", alias):
+    with failing(cause, "jobs"), failing(cause, alias):
         if queue == "theirs":
             handles = {name: send("theirs", name, alias, f"write_{name}") for name in "012"}
             wait_until_tasks_are_held(site)
@@ -251,6 +258,35 @@ def test_one_job_is_lost_if_another_alias_fails_together_with_the_queues(site, s
             handles = {"0": first} | {name: send("other_once", name, alias) for name in "12"}
             wait_for_claims(handles.values())
     assert read_endings(site, handles) == {"0": FAILED, "1": RAN_ONCE, "2": RAN_ONCE}
+
+
+@pytest.mark.expects_errors("QueryCanceled")
+def test_an_open_connection_in_djangos_pool_does_not_pass_for_a_login(site, start, failing, send, databases):
+    databases["jobs"]["OPTIONS"] = {"pool": {"min_size": 1}}
+    start("theirs")
+    wait_for_claims([send("theirs", "causes a test", task="time_out")])
+    wait_for_claims([send("theirs", "waits for that test")])
+    with failing("login", "jobs"), failing("login", "replica"):
+        handles = {name: send("theirs", name, "replica") for name in "012"}
+        wait_until(
+            lambda: site.workers[-1].has_logged("celery.delivery_failed") or handles["2"].status().is_finished,
+            "the tasks are held, or have failed",
+        )
+    assert read_endings(site, handles) == {"0": FAILED, "1": RAN_ONCE, "2": RAN_ONCE}
+
+
+@pytest.mark.expects_errors("QueryCanceled")
+@pytest.mark.parametrize("options", [{}, {"CONN_MAX_AGE": None}, {"OPTIONS": {"pool": {"min_size": 1}}}], ids=str)
+def test_a_statement_timeout_delays_no_task_while_the_queues_database_is_full(
+    site, start, failing, send, databases, *, options
+):
+    databases["jobs"] |= options
+    start("theirs")
+    with failing("full", "jobs"):
+        handles = {name: send("theirs", name, task="time_out" if name in "03" else "write") for name in "012345"}
+        assert read_endings(site, handles) == {name: FAILED if name in "03" else RAN_ONCE for name in handles}
+    assert not Execution.objects.filter(outcome=Outcome.SNOOZED).exists()
+    assert not site.workers[-1].has_logged("celery.delivery_failed")
 
 
 @pytest.mark.expects_errors("FileNotFoundError")

@@ -83,11 +83,10 @@ def examine_task_error(error: BaseException | None) -> DatabaseRefusal | None:
     return None
 
 
-def has_failed_login(error: BaseException) -> bool:
-    """Return whether any alias couldn't be opened, also one that jobs don't wait for, unless it was only full."""
+def has_failed_to_connect(error: BaseException) -> bool:
+    """Return whether any alias couldn't be opened, also one that jobs don't wait for."""
     with suppress(Exception):
-        causes = [cause for leaf in walk_leaves(error) for cause in _walk_causes(leaf)]
-        return any(_find_unopened(each) and not is_out_of_connections(each) for each in causes)
+        return any(_find_unopened(cause) for leaf in walk_leaves(error) for cause in _walk_causes(leaf))
     return False
 
 
@@ -123,6 +122,22 @@ def try_again(refusal: DatabaseRefusal) -> DatabaseRefusal | None:
         refusal = refusal._replace(problem=str(error).strip())
     discard_connection(wrapper)
     return refusal
+
+
+def try_for_other_process(refusal: DatabaseRefusal) -> DatabaseRefusal | None:
+    """Like ``try_again()``, but a login isn't tested through Django's pool, which could lend an open connection."""
+    assert refusal.alias is not None
+    wrapper = connections[refusal.alias]
+    has_pool = wrapper.vendor == "postgresql" and wrapper.settings_dict["OPTIONS"].get("pool")
+    if not (has_pool and refusal.refused is Refused.LOGIN):
+        return try_again(refusal)
+    try:
+        with closing(open_probe(refusal.alias)) as connection:
+            _is_server_read_only(connection)  # A pooler accepts logins while its server is down.
+    except (psycopg.Error, ImproperlyConfigured) as error:
+        refused = Refused.ANOTHER_CONNECTION if is_out_of_connections(error) else Refused.LOGIN
+        return refusal._replace(refused=refused, problem=str(error).strip())
+    return None
 
 
 def _is_our_refused_write(error: BaseException) -> bool:

@@ -2,25 +2,32 @@
 
 import threading
 import time
+from collections.abc import Callable
 from contextlib import suppress
 
 from django.db import connections
 
 from django_pgbroker.domain.refusals import DatabaseRefusal
-from django_pgbroker.runtime.db.refusals import try_again
 
 #: Jobs only wait this long after a test has begun. A login can hang for minutes, and other jobs need their slots.
 _WAIT_SECONDS = 0.5
 
+#: The same for the first test of a database that is only suspected. Its logins may just be slow.
+_SUSPICION_WAIT_SECONDS = 5.0
+
 #: The time between a failed test and the next.
 _RETEST_SECONDS = 1.0
+
+#: Returns a database's current refusal, if there is one.
+type DatabaseTest = Callable[[DatabaseRefusal], DatabaseRefusal | None]
 
 
 class Outage:
     """One refusal and its test, which all threads share."""
 
-    def __init__(self, refusal: DatabaseRefusal) -> None:
+    def __init__(self, refusal: DatabaseRefusal, test: DatabaseTest) -> None:
         self.refusal = refusal
+        self._test = test
         self.is_over = False
         self._starting = threading.Lock()
         self._thread: threading.Thread | None = None
@@ -33,12 +40,13 @@ class Outage:
             if self._thread is None or not (self._thread.is_alive() or self.is_over or now < self._retest_at):
                 thread = threading.Thread(target=self._run, name="pgbroker-database-test", daemon=True)
                 thread.start()
-                self._thread, self._wait_until = thread, now + _WAIT_SECONDS
+                seconds = _SUSPICION_WAIT_SECONDS if self.refusal.is_suspicion and not self._thread else _WAIT_SECONDS
+                self._thread, self._wait_until = thread, now + seconds
         self._thread.join(max(self._wait_until - now, 0.0))
         return self.is_over
 
     def _run(self) -> None:
-        refusal = try_again(self.refusal)
+        refusal = self._test(self.refusal)
         with suppress(Exception):
             connections.close_all()
         if refusal and refusal.key == self.refusal.key:
@@ -49,7 +57,8 @@ class Outage:
 class Outages:
     """The outages that one worker or child process knows of. Thread-safe."""
 
-    def __init__(self) -> None:
+    def __init__(self, test: DatabaseTest) -> None:
+        self._test = test
         self._changing = threading.Lock()
         self._latest: dict[object, Outage] = {}
 
@@ -60,7 +69,7 @@ class Outages:
         with self._changing:
             if (earlier := self._latest.get(refusal.key)) and not earlier.is_over:
                 refusal = refusal.after(earlier.refusal)
-            self._latest = {**self._latest, refusal.key: Outage(refusal)}
+            self._latest = {**self._latest, refusal.key: Outage(refusal, self._test)}
 
     def list_current(self) -> list[Outage]:
         """Leave out an alias that a handler has added in another process, because it can't be tested here."""

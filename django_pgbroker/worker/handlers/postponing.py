@@ -22,7 +22,7 @@ from django_pgbroker.domain.states import WAITING_FOR_CONNECTION, JobState, Outc
 from django_pgbroker.runtime.db.alias_users import identify_type
 from django_pgbroker.runtime.db.refusals import is_essential, try_again
 from django_pgbroker.worker.handlers.link import Directory
-from django_pgbroker.worker.handlers.outages import Outage, Outages
+from django_pgbroker.worker.handlers.outages import DatabaseTest, Outage, Outages
 
 #: How long the job keeps its slot. Otherwise the slots without a connection would take most jobs, and fail them fast.
 _PAUSE_SECONDS = 1.0
@@ -71,15 +71,17 @@ class KeyWaits:
 class ConnectionWaits:
     """Postpone the jobs that a database has refused or would refuse, and log ``event`` at most once a minute."""
 
-    def __init__(self, directory: Directory, event: str = "job.connection_unavailable") -> None:
-        self.outages = Outages()
+    def __init__(
+        self, directory: Directory, event: str = "job.connection_unavailable", test: DatabaseTest = try_again
+    ) -> None:
+        self.outages = Outages(test)
         self._directory = directory
         self._event = event
         self._logged_at = -math.inf
 
     def note(self, claim: ClaimedJob, refusal: DatabaseRefusal, *, is_lost: bool = False) -> DatabaseRefusal:
         """Keep the next jobs of this type from starting until the database works, if it is an essential one."""
-        if is_lost and self.is_own_login(refusal):
+        if is_lost and self.can_hold_every_type(refusal):
             refusal = refusal._replace(has_lost_job=True)
         if is_essential(refusal.alias):
             refusal = refusal.including(identify_type(claim))
@@ -87,18 +89,18 @@ class ConnectionWaits:
         return refusal
 
     def suspect_own_database(self) -> None:
-        """Call this if a job that can't be repeated may have been refused a login, on whichever alias.
+        """Call this if a job that can't be repeated may have failed to connect, on whichever alias.
 
         Aliases often share a server or a password, so such jobs wait until a test of the queue's own has succeeded.
         """
         alias = self._directory.database
-        known = [each.refusal for each in self.outages.list_current() if self.is_own_login(each.refusal)]
+        known = [each.refusal for each in self.outages.list_current() if self.can_hold_every_type(each.refusal)]
         problem = known[0].problem if known else f"The database {alias!r} hasn't answered a test yet."
         self.outages.add(DatabaseRefusal(alias, Refused.LOGIN, problem, has_lost_job=True))
 
-    def is_own_login(self, refusal: DatabaseRefusal) -> bool:
-        """Return whether the queue's own database refuses logins."""
-        return refusal.refused is Refused.LOGIN and refusal.alias == self._directory.database
+    def can_hold_every_type(self, refusal: DatabaseRefusal) -> bool:
+        """Return whether all jobs that can't be repeated wait for this refusal to end, once one has failed."""
+        return refusal.refused is not Refused.WRITE and refusal.alias == self._directory.database
 
     def list_outages(self, claim: ClaimedJob) -> list[Outage]:
         """Return the outages of the databases that this job may need."""
@@ -112,7 +114,7 @@ class ConnectionWaits:
             or (earlier and earlier.key == each.refusal.key)
             or (
                 each.refusal.has_lost_job
-                and self.is_own_login(each.refusal)
+                and self.can_hold_every_type(each.refusal)
                 and not can_repeat(self._directory.job_types[claim.job_type_id])
             )
         ]

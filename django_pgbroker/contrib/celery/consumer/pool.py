@@ -11,7 +11,6 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
 import psycopg
-from django.db import OperationalError, connections
 
 from django_pgbroker import telemetry
 from django_pgbroker.contrib.celery.app import get_app
@@ -30,16 +29,15 @@ from django_pgbroker.contrib.celery.consumer.link import (
     Resize,
     Terminate,
 )
+from django_pgbroker.contrib.celery.consumer.waits import TaskWaits
 from django_pgbroker.contrib.celery.names import job_type_name
 from django_pgbroker.contrib.celery.reporting import already_reported
 from django_pgbroker.contrib.celery.retries import make_cursor, read_attempt
 from django_pgbroker.contrib.celery.revocations import is_revoked
 from django_pgbroker.domain.attempt_results import decide_after_child_death, decide_after_error, release
 from django_pgbroker.domain.executor_kinds import ExecutorKind
-from django_pgbroker.domain.failures.classification import name_class
 from django_pgbroker.domain.failures.no_retry import forbid_retry, refuse_repeat
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
-from django_pgbroker.domain.refusals import DatabaseRefusal, Refused
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.runtime.db.connections import describe_error
@@ -50,7 +48,7 @@ from django_pgbroker.store.progress import CURSOR, find_steps, record_step
 from django_pgbroker.tenancy import Scoped, scope_of_job
 from django_pgbroker.worker.handlers.events import log_outcome
 from django_pgbroker.worker.handlers.link import JobLink
-from django_pgbroker.worker.handlers.postponing import ConnectionWaits, pause_seconds
+from django_pgbroker.worker.handlers.postponing import pause_seconds
 from django_pgbroker.worker.pools.base import Running, pop_all
 from django_pgbroker.worker.session import Session
 from django_pgbroker.worker.state import WorkerState
@@ -118,7 +116,7 @@ class CeleryPool:
         self._succeeded: list[ClaimedJob] = []
         self._borrow = session.connections.borrow
         self._report_at = self._offers_expire_at = self._compare_at = 0.0
-        self._connection_waits = ConnectionWaits(session.directory, "celery.delivery_failed")
+        self._connection_waits = TaskWaits(session.directory)
         #: The outcomes of postponed tasks, each with the time until which it keeps a slot.
         self._postponed: deque[tuple[float, AttemptResult]] = deque()
         self._is_failing = self._is_closed = self._has_worker_exited = False
@@ -329,9 +327,9 @@ class CeleryPool:
                 break
             if self._has_worker_exited or not self._may_begin(claim) or self._job_link.find_stop(claim.lease_token):
                 self._results.append(release(claim))
-            elif not (refusal := self._find_refusal(claim)):
+            elif not (refusal := self._connection_waits.find_refusal(claim)):
                 claims.append(claim)
-            elif self._connection_waits.is_own_login(refusal):
+            elif self._connection_waits.can_hold_every_type(refusal):
                 # Nearly all tasks need that database. Postponed, they would lose their order and start late.
                 self._connection_waits.log(claim, refusal)
                 self._backlog.appendleft(claim)
@@ -340,16 +338,6 @@ class CeleryPool:
                 result = self._connection_waits.postpone(claim, refusal, has_started=False)
                 self._postponed.append((time.monotonic() + pause_seconds(result), result))
         return claims
-
-    def _find_refusal(self, claim: ClaimedJob) -> DatabaseRefusal | None:
-        waits = self._connection_waits
-        for outage in sorted(waits.list_outages(claim), key=lambda each: not waits.is_own_login(each.refusal)):
-            database = connections.settings[outage.refusal.alias or ""]
-            # Children that keep their connections may be what fills the server, and can still run the task.
-            keeps_connections = database["CONN_MAX_AGE"] != 0 or database["OPTIONS"].get("pool")
-            if not (keeps_connections and outage.refusal.refused is Refused.ANOTHER_CONNECTION) and not outage.test():
-                return outage.refusal
-        return None
 
     def _load(self, claim: ClaimedJob, claims: list[ClaimedJob]) -> Deliver | None:
         """Return a job's task. If it must not start, finish it and remove it from ``claims``."""
@@ -413,21 +401,12 @@ class CeleryPool:
                 already_reported.append(claim.id)
             # Celery has logged the error, and a second one would reach the project's error tracker too.
             log_outcome(self._directory.identify(claim), claim, result, is_muted=finished.is_reported)
-        self._note_refusal(claim, result)
+        self._connection_waits.note_result(claim, result)
         if finished.retry:
             self._job_link.mark_has_steps(claim.id, claim.lease_token)
             self._retries.append((claim, json.dumps(make_cursor(claim, {}, finished.retry)), result))
         else:
             self._results.append(result)
-
-    def _note_refusal(self, claim: ClaimedJob, result: AttemptResult) -> None:
-        if refusal := result.refusal:
-            self._connection_waits.note(claim, refusal)
-            may_be_login = refusal.refused is Refused.LOGIN
-        else:  # The error has lost its frames, so a failed login to another alias looks like any other.
-            may_be_login = result.error is not None and result.error.error_class == name_class(OperationalError)
-        if may_be_login:
-            self._connection_waits.suspect_own_database()
 
     def _decide_loss(self, claim: ClaimedJob) -> AttemptResult:
         job_type = self._directory.job_types[claim.job_type_id]
