@@ -283,6 +283,11 @@ def test_a_statement_timeout_delays_no_task_while_the_queues_database_is_full(
     databases["jobs"] |= options
     start("theirs")
     with failing("full", "jobs"):
+        run_sql(  # Django's pool must have no connection left from the worker's start.
+            "select pg_terminate_backend(pid, 60000) from pg_stat_activity "
+            "where usename = %s and not starts_with(application_name, 'pgbroker')",
+            [databases["jobs"]["USER"]],
+        )
         handles = {name: send("theirs", name, task="time_out" if name in "03" else "write") for name in "012345"}
         assert read_endings(site, handles) == {name: FAILED if name in "03" else RAN_ONCE for name in handles}
     assert not Execution.objects.filter(outcome=Outcome.SNOOZED).exists()
