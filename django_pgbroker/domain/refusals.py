@@ -29,6 +29,7 @@ class DatabaseRefusal(NamedTuple):
         job_types: The job types that are known to need what was refused.
         has_lost_job: Whether a job that can't be repeated has failed. All such jobs then wait while the queue's own
             database refuses to connect, because a worker only learns from a failure that a job type needs a database.
+        is_suspicion: Whether another failure only suggests this refusal, and no test has failed yet.
         has_started: Whether the job's handler may have run.
         header: For a postponed job, the JSON to store as its ``REFUSAL_HEADER``.
     """
@@ -38,6 +39,7 @@ class DatabaseRefusal(NamedTuple):
     problem: str
     job_types: frozenset[JobTypeKey] = frozenset()
     has_lost_job: bool = False
+    is_suspicion: bool = False
     has_started: bool = True
     header: str | None = None
 
@@ -45,11 +47,6 @@ class DatabaseRefusal(NamedTuple):
     def key(self) -> tuple[str | None, bool]:
         """Equal for the refusals that one test covers."""
         return self.alias, self.refused is Refused.WRITE
-
-    @property
-    def is_suspicion(self) -> bool:
-        """Whether a job has failed, but none is known to have been refused by this database."""
-        return self.has_lost_job and not self.job_types
 
     def applies_to(self, job_type: JobTypeKey) -> bool:
         return job_type in self.job_types or EVERY_JOB_TYPE in self.job_types
@@ -63,4 +60,7 @@ class DatabaseRefusal(NamedTuple):
 
     def after(self, earlier: "DatabaseRefusal") -> "DatabaseRefusal":
         """Return this refusal with the job types of an earlier one in the same outage."""
-        return self.including(*earlier.job_types)._replace(has_lost_job=self.has_lost_job or earlier.has_lost_job)
+        return self.including(*earlier.job_types)._replace(
+            has_lost_job=self.has_lost_job or earlier.has_lost_job,
+            is_suspicion=self.is_suspicion and earlier.is_suspicion,
+        )

@@ -12,7 +12,7 @@ import pytest
 
 from django_pgbroker import JobState, enqueue
 from django_pgbroker.domain.states import Outcome
-from django_pgbroker.models import Execution
+from django_pgbroker.models import Execution, Worker
 from tests.celery_broker.helpers import job_of
 from tests.fixtures.worker_logs import CONNECTION_ERRORS
 from tests.maintenance.waiting import wait_until
@@ -258,6 +258,24 @@ def test_one_job_is_lost_if_another_alias_fails_together_with_the_queues(
             handles = {"0": first} | {name: send("other_once", name, alias) for name in "12"}
             wait_for_claims(handles.values())
     assert read_endings(site, handles) == {"0": FAILED, "1": RAN_ONCE, "2": RAN_ONCE}
+
+
+@pytest.mark.parametrize("are_logins_slow", [False, True])
+def test_another_alias_that_is_down_costs_the_next_job_no_login(site, start, failing, send, *, are_logins_slow):
+    """A login would count towards the job's timeout."""
+    start("ours")
+    wait_for_claims([send("other_once", "starts the child process")])
+    (logins := site.folder / "jobs.logins").write_text("")
+    with failing("login", "other"):
+        wait_for_claims([send("process_once", "lost", "other")])
+        if are_logins_slow:
+            (site.folder / "jobs.slow").touch()
+        wait_for_claims([handle := send("other_once", "next")])
+        (site.folder / "jobs.slow").unlink(missing_ok=True)
+        assert read_endings(site, {"next": handle}) == {"next": RAN_ONCE}
+    by_main_threads = {int(each.split()[0]) for each in logins.read_text().splitlines() if each.endswith("MainThread")}
+    assert by_main_threads <= {Worker.objects.get().process_id}  # A child process runs its handlers in its main thread.
+    assert not site.workers[-1].has_logged("job.connection_unavailable")
 
 
 @pytest.mark.expects_errors("QueryCanceled")

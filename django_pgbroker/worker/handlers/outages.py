@@ -12,9 +12,6 @@ from django_pgbroker.domain.refusals import DatabaseRefusal
 #: Jobs only wait this long after a test has begun. A login can hang for minutes, and other jobs need their slots.
 _WAIT_SECONDS = 0.5
 
-#: The same for the first test of a database that is only suspected. Its logins may just be slow.
-_SUSPICION_WAIT_SECONDS = 5.0
-
 #: The time between a failed test and the next.
 _RETEST_SECONDS = 1.0
 
@@ -40,8 +37,7 @@ class Outage:
             if self._thread is None or not (self._thread.is_alive() or self.is_over or now < self._retest_at):
                 thread = threading.Thread(target=self._run, name="pgbroker-database-test", daemon=True)
                 thread.start()
-                seconds = _SUSPICION_WAIT_SECONDS if self.refusal.is_suspicion and not self._thread else _WAIT_SECONDS
-                self._thread, self._wait_until = thread, now + seconds
+                self._thread, self._wait_until = thread, now + _WAIT_SECONDS
         self._thread.join(max(self._wait_until - now, 0.0))
         return self.is_over
 
@@ -50,7 +46,7 @@ class Outage:
         with suppress(Exception):
             connections.close_all()
         if refusal and refusal.key == self.refusal.key:
-            self.refusal = refusal.after(self.refusal)
+            self.refusal = refusal.after(self.refusal)._replace(is_suspicion=False)
         self.is_over, self._retest_at = refusal is None, time.monotonic() + _RETEST_SECONDS
 
 

@@ -96,7 +96,7 @@ class ConnectionWaits:
         alias = self._directory.database
         known = [each.refusal for each in self.outages.list_current() if self.can_hold_every_type(each.refusal)]
         problem = known[0].problem if known else f"The database {alias!r} hasn't answered a test yet."
-        self.outages.add(DatabaseRefusal(alias, Refused.LOGIN, problem, has_lost_job=True))
+        self.outages.add(DatabaseRefusal(alias, Refused.LOGIN, problem, has_lost_job=True, is_suspicion=True))
 
     def can_hold_every_type(self, refusal: DatabaseRefusal) -> bool:
         """Return whether all jobs that can't be repeated wait for this refusal to end, once one has failed."""
@@ -137,6 +137,8 @@ class ConnectionWaits:
                 continue
             if (outage := outages.get(known.key)) and not outage.test():
                 return outage.refusal
+            if known.is_suspicion:  # The job may need no connection, and a slow login would use up its timeout.
+                continue
             if refusal := try_again(known):
                 return self.note(claim, refusal)
             if known.refused is Refused.ANOTHER_CONNECTION and runs > 1:
@@ -153,8 +155,9 @@ class ConnectionWaits:
             delay = max(delay, min(_MIN_DELAY_SECONDS * _REPEAT_FACTOR**runs, _MAX_REPEAT_DELAY_SECONDS))
         delay *= random.uniform(0.5, 1)  # noqa: S311 - jitter, not a secret
         pause = _PAUSE_SECONDS if has_started or refusal.refused is Refused.ANOTHER_CONNECTION else _SHORT_PAUSE_SECONDS
+        alias = None if refusal.is_suspicion else refusal.alias
         header = {
-            "attempt": _identify_attempt(claim), "alias": refusal.alias, "refused": refusal.refused,
+            "attempt": _identify_attempt(claim), "alias": alias, "refused": refusal.refused,
             "runs": runs + has_started, "waits": waits + 1,
         }  # fmt: skip
         result = _postpone(claim, delay, OutcomeCause.NO_CONNECTION, WAITING_FOR_CONNECTION + refusal.problem)
@@ -162,7 +165,7 @@ class ConnectionWaits:
         return result._replace(run_microseconds=int(pause * 1_000_000), refusal=refusal)
 
     def log(self, claim: ClaimedJob, refusal: DatabaseRefusal) -> None:
-        if (now := time.monotonic()) - self._logged_at < _LOG_INTERVAL_SECONDS:
+        if refusal.is_suspicion or (now := time.monotonic()) - self._logged_at < _LOG_INTERVAL_SECONDS:
             return
         self._logged_at = now
         message = (

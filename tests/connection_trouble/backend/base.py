@@ -1,10 +1,17 @@
-"""A file named after an alias replaces its connection parameters. An empty one makes the token service fail."""
+"""A file named after an alias replaces its connection parameters. An empty one makes the token service fail.
+
+While a file named ``<alias>.slow`` exists, logins wait. Each login is recorded in ``<alias>.logins``.
+"""
 
 import json
+import os
+import threading
 from pathlib import Path
 
 from django.conf import settings
 from django.db.backends.postgresql import base
+
+from tests.maintenance.waiting import wait_until
 
 
 class TokenError(Exception):
@@ -13,8 +20,12 @@ class TokenError(Exception):
 
 class DatabaseWrapper(base.DatabaseWrapper):
     def get_connection_params(self):
+        folder = Path(settings.CELERY_FOLDER)
+        wait_until(lambda: not (folder / f"{self.alias}.slow").exists(), "logins are fast again", seconds=120)
+        with (folder / f"{self.alias}.logins").open("a") as logins:
+            logins.write(f"{os.getpid()} {threading.current_thread().name}\n")
         try:
-            text = (Path(settings.CELERY_FOLDER) / f"{self.alias}.json").read_text()
+            text = (folder / f"{self.alias}.json").read_text()
         except FileNotFoundError:
             text = "{}"
         if not text:
