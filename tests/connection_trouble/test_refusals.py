@@ -129,6 +129,12 @@ def wait_until_tasks_are_held(site):
     wait_until(lambda: site.workers[-1].has_logged("celery.delivery_failed"), "Celery's worker holds its tasks")
 
 
+def has_handler_logged_in(logins):
+    """A child process runs its handlers in its main thread, and its tests in others."""
+    processes = {int(each.split()[0]) for each in logins.read_text().splitlines() if each.endswith("MainThread")}
+    return bool(processes - {Worker.objects.get().process_id})
+
+
 def read_endings(site, handles):
     wait_until(lambda: all(each.status().is_finished for each in handles.values()), "the jobs finish", seconds=120)
     return {name: (site.records.count(name), each.status()) for name, each in handles.items()}
@@ -273,9 +279,23 @@ def test_another_alias_that_is_down_costs_the_next_job_no_login(site, start, fai
         wait_for_claims([handle := send("other_once", "next")])
         (site.folder / "jobs.slow").unlink(missing_ok=True)
         assert read_endings(site, {"next": handle}) == {"next": RAN_ONCE}
-    by_main_threads = {int(each.split()[0]) for each in logins.read_text().splitlines() if each.endswith("MainThread")}
-    assert by_main_threads <= {Worker.objects.get().process_id}  # A child process runs its handlers in its main thread.
-    assert not site.workers[-1].has_logged("job.connection_unavailable")
+    assert not has_handler_logged_in(logins)
+    if are_logins_slow:  # A login that hangs never fails, so the warning can't wait for that.
+        wait_until(lambda: site.workers[-1].has_logged("job.connection_unavailable"), "the worker warns")
+
+
+@pytest.mark.parametrize("alias", ["jobs", "replica"])
+def test_an_outage_that_has_ended_costs_a_job_in_a_new_child_process_no_login(site, start, failing, send, alias):
+    start("ours", CHILD_MAX_JOBS=2)
+    with failing("login", "jobs"), failing("login", alias):
+        wait_for_claims([send("process_once", "lost", alias)])
+        wait_for_claims([waiting := send("other_once", "waits")])
+    assert read_endings(site, {"waits": waiting}) == {"waits": RAN_ONCE}
+    wait_for_claims([send("other_once", "starts the second child process")])
+    wait_for_claims([send("other_once", "ends it")])
+    (logins := site.folder / "jobs.logins").write_text("")
+    assert read_endings(site, {"later": send("other_once", "later")}) == {"later": RAN_ONCE}
+    assert not has_handler_logged_in(logins)
 
 
 @pytest.mark.expects_errors("QueryCanceled")

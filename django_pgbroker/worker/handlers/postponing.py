@@ -127,7 +127,7 @@ class ConnectionWaits:
 
     def test(self, claim: ClaimedJob, refusals: list[DatabaseRefusal]) -> DatabaseRefusal | None:
         """Return why the job must not start in this thread. Otherwise its handler finds the connections open."""
-        _, runs, _ = _read_header(claim)
+        earlier, runs, _ = _read_header(claim)
         outages = {each.refusal.key: each for each in self.list_outages(claim)}
         for known in refusals:
             assert known.alias is not None
@@ -137,8 +137,8 @@ class ConnectionWaits:
                 continue
             if (outage := outages.get(known.key)) and not outage.test():
                 return outage.refusal
-            if known.is_suspicion:  # The job may need no connection, and a slow login would use up its timeout.
-                continue
+            if known.is_suspicion and not earlier:
+                continue  # The job may need no connection, and a slow login would use up its timeout.
             if refusal := try_again(known):
                 return self.note(claim, refusal)
             if known.refused is Refused.ANOTHER_CONNECTION and runs > 1:
@@ -149,13 +149,13 @@ class ConnectionWaits:
     def postpone(self, claim: ClaimedJob, refusal: DatabaseRefusal, *, has_started: bool) -> AttemptResult:
         """Return the job's outcome. Its run time is the pause, so that the worker doesn't prefetch many such jobs."""
         self.log(claim, refusal)
-        _, runs, waits = _read_header(claim)
+        earlier, runs, waits = _read_header(claim)
         delay = min(_MIN_DELAY_SECONDS * _WAIT_FACTOR**waits, _MAX_DELAY_SECONDS)
         if has_started:
             delay = max(delay, min(_MIN_DELAY_SECONDS * _REPEAT_FACTOR**runs, _MAX_REPEAT_DELAY_SECONDS))
         delay *= random.uniform(0.5, 1)  # noqa: S311 - jitter, not a secret
         pause = _PAUSE_SECONDS if has_started or refusal.refused is Refused.ANOTHER_CONNECTION else _SHORT_PAUSE_SECONDS
-        alias = None if refusal.is_suspicion else refusal.alias
+        alias = None if refusal.is_suspicion and not earlier else refusal.alias
         header = {
             "attempt": _identify_attempt(claim), "alias": alias, "refused": refusal.refused,
             "runs": runs + has_started, "waits": waits + 1,
@@ -165,7 +165,7 @@ class ConnectionWaits:
         return result._replace(run_microseconds=int(pause * 1_000_000), refusal=refusal)
 
     def log(self, claim: ClaimedJob, refusal: DatabaseRefusal) -> None:
-        if refusal.is_suspicion or (now := time.monotonic()) - self._logged_at < _LOG_INTERVAL_SECONDS:
+        if (now := time.monotonic()) - self._logged_at < _LOG_INTERVAL_SECONDS:
             return
         self._logged_at = now
         message = (

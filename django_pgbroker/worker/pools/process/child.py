@@ -362,8 +362,8 @@ class Child:
             case Frame.MUTED:
                 self._muted = unpack_object(content)
             case Frame.REFUSALS:
-                for refusal in unpack_object(content):
-                    self._executor.connection_waits.outages.add(refusal)
+                for refusal in unpack_object(content):  # Its outage may have ended long ago.
+                    self._executor.connection_waits.outages.add(refusal._replace(is_suspicion=True))
             case Frame.CLAIMS:
                 self._directory.worker_id = self._page.worker_id
                 self._waiting.extend(unpack_claims(content))

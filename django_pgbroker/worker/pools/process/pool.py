@@ -289,12 +289,13 @@ class ProcessPool:
             self._deliver(result)
 
     def _update_refusals(self, claim: ClaimedJob, result: AttemptResult) -> None:
-        """Keep a refusal for the other children, until a job that needs its database has run."""
+        """Keep a refusal for the other children, until a job that needs its database has run, or any if none does."""
         if refusal := result.refusal:
             if not any(each.covers(refusal) for each in self._refusals):
                 self._refusals += (refusal,)
         elif result.outcome is not Outcome.RELEASED:
-            self._refusals = tuple(each for each in self._refusals if not each.applies_to(identify_type(claim)))
+            job_type = identify_type(claim)
+            self._refusals = tuple(each for each in self._refusals if each.job_types and not each.applies_to(job_type))
 
     def _take_recalled(self, child: ChildProcess, purpose: bytes, tokens: list[int]) -> None:
         child.is_recalled = False
