@@ -9,6 +9,7 @@ from celery.exceptions import TaskRevokedError, TimeLimitExceeded, WorkerLostErr
 import django_pgbroker as broker
 from django_pgbroker import JobState
 from tests.celery_broker.helpers import job_of
+from tests.celery_broker.results import make_results_url
 from tests.maintenance.waiting import wait_until
 from tests.worker_processes.processes import SHORT_LEASE, ManageProcess, database_of_this_run
 
@@ -27,8 +28,7 @@ def events(tmp_path):
 @pytest.fixture
 def start(app, tmp_path, events):
     """Return a function that starts a worker without flags for queues. This process only sends tasks by name."""
-    (tmp_path / "results").mkdir()
-    app.conf.result_backend = f"file://{tmp_path}/results"
+    app.conf.result_backend = make_results_url(tmp_path)
     celery = {"CELERY_RESULT_BACKEND": app.conf.result_backend, "CELERY_EVENTS": str(tmp_path / "events")}
     environment = {"DJANGO_SETTINGS_MODULE": "tests.celery_broker.settings", "SCENARIO_CELERY": json.dumps(celery)}
     started = []

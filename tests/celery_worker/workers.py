@@ -9,6 +9,7 @@ from pathlib import Path
 from django_pgbroker.contrib.celery.relay import get_relay
 from django_pgbroker.models import Worker
 from tests.celery_broker.helpers import job_of
+from tests.celery_broker.results import make_results_url
 from tests.maintenance.waiting import wait_until
 from tests.worker_processes.processes import ManageProcess, database_of_this_run
 
@@ -53,8 +54,7 @@ class Site:
     def __init__(self, app, folder):
         self.app, self.folder, self.workers = app, folder, []
         (folder / "records").touch()
-        (folder / "results").mkdir()
-        app.conf.result_backend = f"file://{folder}/results"
+        app.conf.result_backend = make_results_url(folder)
 
     def run(
         self, *arguments, program=("-m", "celery", "-A", "tests.celery_worker.site.app"), database=None, **settings

@@ -6,11 +6,11 @@ from pathlib import Path
 
 from asgiref.sync import sync_to_async
 from celery import current_app, shared_task
-from celery.backends.filesystem import FilesystemBackend
 from django.conf import settings
 from django.db import OperationalError, connections, transaction
 
 from django_pgbroker import enqueue, job
+from tests.celery_broker.results import FileResults
 from tests.maintenance.waiting import wait_until
 
 RECORDS = Path(settings.CELERY_FOLDER) / "records"
@@ -98,7 +98,7 @@ def write_chunk(jobs):
         each.complete()
 
 
-class DatabaseResults(FilesystemBackend):
+class DatabaseResults(FileResults):
     """A result backend that needs the database, as django-celery-results does."""
 
     def store_result(self, *args, **options):
@@ -106,7 +106,7 @@ class DatabaseResults(FilesystemBackend):
         return super().store_result(*args, **options)
 
 
-class FailingResults(FilesystemBackend):
+class FailingResults(FileResults):
     def store_result(self, *args, **options):
         if RECORDS.exists() and RECORDS.read_text().endswith("unstorable\n"):
             raise FileNotFoundError("The folder for results is gone.")

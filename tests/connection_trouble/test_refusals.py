@@ -14,6 +14,7 @@ from django_pgbroker import JobState, enqueue
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import Execution, Worker
 from tests.celery_broker.helpers import job_of
+from tests.celery_broker.results import make_results_url
 from tests.fixtures.worker_logs import CONNECTION_ERRORS
 from tests.maintenance.waiting import wait_until
 from tests.row_level_security.roles import run_sql
@@ -339,7 +340,7 @@ def test_an_error_of_another_result_backend_does_not_make_tasks_need_a_database(
 ):
     assert site.app.backend  # This process keeps the plain backend.
     with monkeypatch.context() as patch:
-        url = f"tests.connection_trouble.handlers.FailingResults+{site.app.conf.result_backend}"
+        url = make_results_url(site.folder, "tests.connection_trouble.handlers.FailingResults")
         patch.setitem(site.app.conf, "result_backend", url)
         start("theirs")
     with failing(cause, alias):
@@ -380,7 +381,7 @@ def test_a_task_that_has_used_the_alias_waits_once_another_has_failed(site, star
 def test_tasks_wait_if_their_result_backend_is_refused(site, start, failing, kind, monkeypatch):
     assert site.app.backend  # This process keeps the plain backend.
     with monkeypatch.context() as patch:
-        url = f"tests.connection_trouble.handlers.DatabaseResults+{site.app.conf.result_backend}"
+        url = make_results_url(site.folder, "tests.connection_trouble.handlers.DatabaseResults")
         patch.setitem(site.app.conf, "result_backend", url)
         start(kind)
     with failing("login", "default"):
