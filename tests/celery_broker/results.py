@@ -1,6 +1,7 @@
 """A result backend for tests that have several processes and no Redis."""
 
-import os
+from os import fsdecode
+from pathlib import Path
 from uuid import uuid4
 
 from celery.backends.filesystem import FilesystemBackend
@@ -12,7 +13,7 @@ class FileResults(FilesystemBackend):
     def set(self, key, value):
         temporary = f".{uuid4()}".encode()
         super().set(temporary, value)
-        os.replace(self._filename(temporary), self._filename(key))
+        Path(fsdecode(self._filename(temporary))).replace(fsdecode(self._filename(key)))
 
 
 def make_results_url(folder, backend="tests.celery_broker.results.FileResults"):

@@ -267,22 +267,45 @@ def test_one_job_is_lost_if_another_alias_fails_together_with_the_queues(
     assert read_endings(site, handles) == {"0": FAILED, "1": RAN_ONCE, "2": RAN_ONCE}
 
 
-@pytest.mark.parametrize("are_logins_slow", [False, True])
-def test_another_alias_that_is_down_costs_the_next_job_no_login(site, start, failing, send, *, are_logins_slow):
-    """A login would count towards the job's timeout."""
+@pytest.mark.parametrize("kind", ["thread_once", "async_once"])  # A child process logs in to record a start.
+@pytest.mark.parametrize(("cause", "alias"), [("login", "other"), ("full", "other"), ("dns", "replica")])
+def test_an_unrelated_alias_that_is_down_delays_no_job(site, start, failing, send, *, kind, cause, alias):
     start("ours")
-    wait_for_claims([send("other_once", "starts the child process")])
-    (logins := site.folder / "jobs.logins").write_text("")
-    with failing("login", "other"):
-        wait_for_claims([send("process_once", "lost", "other")])
-        if are_logins_slow:
-            (site.folder / "jobs.slow").touch()
-        wait_for_claims([handle := send("other_once", "next")])
-        (site.folder / "jobs.slow").unlink(missing_ok=True)
-        assert read_endings(site, {"next": handle}) == {"next": RAN_ONCE}
-    assert not has_handler_logged_in(logins)
-    if are_logins_slow:  # A login that hangs never fails, so the warning can't wait for that.
-        wait_until(lambda: site.workers[-1].has_logged("job.connection_unavailable"), "the worker warns")
+    wait_for_claims([send(kind, "starts the executor")])
+    with failing(cause, alias):
+        wait_for_claims([send(kind, "lost", alias)])
+        (site.folder / "jobs.slow").touch()
+        handles = {name: send(kind, name) for name in "012"}
+        wait_for_claims(handles.values())
+        assert not Execution.objects.filter(outcome=Outcome.SNOOZED).exists()
+    assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
+    assert not site.workers[-1].has_logged("job.connection_unavailable")
+
+
+def test_jobs_keep_their_order_during_a_slow_login_after_a_replica_has_failed(site, start, failing, send):
+    start("ours")
+    with failing("login", "replica"):
+        wait_for_claims([send("thread_once", "lost", "replica")])
+        (logins := site.folder / "jobs.logins").write_text("")
+        (site.folder / "jobs.delay").write_text("1")
+        handles = {name: send("thread_once", name) for name in "012"}
+        assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
+    assert [each for each in site.records if each in handles] == list(handles)
+    assert not Execution.objects.filter(outcome=Outcome.SNOOZED).exists()
+    assert not site.workers[-1].has_logged("job.connection_unavailable")
+    assert logins.read_text().count("pgbroker-slot") == 1
+
+
+@pytest.mark.parametrize("cause", ["login", "full"])
+def test_only_jobs_that_cannot_be_repeated_wait_after_a_replica_has_failed_with_the_queue(
+    site, start, failing, send, cause
+):
+    start("ours")
+    with failing(cause, "jobs"), failing(cause, "replica"):
+        wait_for_claims([lost := send("thread_once", "lost", "replica")])
+        wait_for_claims([waiting := send("thread_once", "waits", "replica")])
+        assert read_endings(site, {"runs": send("thread", "runs")}) == {"runs": RAN_ONCE}
+    assert read_endings(site, {"lost": lost, "waits": waiting}) == {"lost": FAILED, "waits": RAN_ONCE}
 
 
 @pytest.mark.parametrize("alias", ["jobs", "replica"])

@@ -24,6 +24,7 @@ from django_pgbroker.domain.refusals import EVERY_JOB_TYPE, DatabaseRefusal, Ref
 from django_pgbroker.runtime.db.alias_users import list_users
 from django_pgbroker.runtime.db.connections import is_out_of_connections, open_probe
 from django_pgbroker.runtime.db.django_connections import discard_connection
+from django_pgbroker.runtime.db.network_timeouts import resolve_options
 from django_pgbroker.runtime.django_internals import connection_pools
 from django_pgbroker.store.errors import BrokerDatabaseError, find_sqlstate, is_read_only
 from django_pgbroker.store.gateway import run_directly
@@ -83,10 +84,12 @@ def examine_task_error(error: BaseException | None) -> DatabaseRefusal | None:
     return None
 
 
-def has_failed_to_connect(error: BaseException) -> bool:
-    """Return whether any alias couldn't be opened, also one that jobs don't wait for."""
+def names_essential_database(error: BaseException) -> bool:
+    """Return whether Django has failed to log in to a database with the name of an essential one, on any alias."""
     with suppress(Exception):
-        return any(_find_unopened(cause) for leaf in walk_leaves(error) for cause in _walk_causes(leaf))
+        causes = [each.__cause__ for each in _walk_causes(error) if issubclass(type(each), Error)]
+        attempts = [each.pgconn for each in causes if isinstance(each, psycopg.OperationalError) and each.pgconn]
+        return any(each.db.decode(errors="replace") in _list_essential_names() for each in attempts)
     return False
 
 
@@ -153,6 +156,12 @@ def is_essential(alias: str | None) -> bool:
     it is down, the job's own retries decide.
     """
     return alias == DEFAULT_DB_ALIAS or alias in get_settings().databases
+
+
+def _list_essential_names() -> list[str | None]:
+    aliases = [each for each in filter(is_essential, connections) if connections[each].vendor == "postgresql"]
+    databases = [connections.settings[each] for each in aliases]
+    return [each["NAME"] or resolve_options(each).get("dbname") for each in databases]
 
 
 def _explain_unopened(frame: FrameType, error: BaseException) -> tuple[Any, ...] | None:

@@ -33,7 +33,7 @@ from django_pgbroker.domain.refusals import DatabaseRefusal
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.registry import JobType, choose_retry_policy, registry
-from django_pgbroker.runtime.db.refusals import examine_error, examine_task_error, has_failed_to_connect
+from django_pgbroker.runtime.db.refusals import examine_error, examine_task_error, names_essential_database
 from django_pgbroker.runtime.db.session_limits import find_exceeded, limit_sessions
 from django_pgbroker.runtime.payloads import has_secrets, load_arguments
 from django_pgbroker.runtime.redaction import redacting
@@ -196,6 +196,8 @@ class Executor:
         if not job_type.is_atomic:
             self._require_databases(claim)
         try:
+            if self.connection_waits.needs_login and not can_repeat(job_type):
+                self.connection_waits.log_in()
             return self._arguments.load(job_type, claim)
         except Exception:
             self._unstarted.add(claim.lease_token)
@@ -373,8 +375,8 @@ class Executor:
                 return self._key_waits.postpone(self._directory.identify(claim), claim, str(error))
             may_repeat = may_repeat or asks_for_retry(error, job_type.error_rules)
             cause = (error.__cause__ or error) if type(error) is DatabaseNeeded else error
-            if not may_repeat and has_failed_to_connect(cause):
-                self.connection_waits.suspect_own_database()
+            if not may_repeat and names_essential_database(cause):
+                self.connection_waits.needs_login = True
             if refusal := examine_task_error(cause) if job_type.no_retry_reason else examine_error(cause):
                 refusal = self.connection_waits.note(claim, refusal, is_lost=not may_repeat)
                 # A timeout or a shutdown during a login keeps its own outcome.

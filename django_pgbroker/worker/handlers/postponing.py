@@ -75,6 +75,9 @@ class ConnectionWaits:
         self, directory: Directory, event: str = "job.connection_unavailable", test: DatabaseTest = try_again
     ) -> None:
         self.outages = Outages(test)
+        #: Set if a job that can't be repeated has failed to log in, and its alias may share the queue's server or
+        #: password. The next such jobs then call ``log_in()`` before they start.
+        self.needs_login = False
         self._directory = directory
         self._event = event
         self._logged_at = -math.inf
@@ -88,15 +91,10 @@ class ConnectionWaits:
         self.outages.add(refusal)
         return refusal
 
-    def suspect_own_database(self) -> None:
-        """Call this if a job that can't be repeated may have failed to connect, on whichever alias.
-
-        Aliases often share a server or a password, so such jobs wait until a test of the queue's own has succeeded.
-        """
-        alias = self._directory.database
-        known = [each.refusal for each in self.outages.list_current() if self.can_hold_every_type(each.refusal)]
-        problem = known[0].problem if known else f"The database {alias!r} hasn't answered a test yet."
-        self.outages.add(DatabaseRefusal(alias, Refused.LOGIN, problem, has_lost_job=True, is_suspicion=True))
+    def log_in(self) -> None:
+        """Raise while the queue's database refuses this thread. Otherwise the handler finds the connection open."""
+        connections[self._directory.database].ensure_connection()
+        self.needs_login = False
 
     def can_hold_every_type(self, refusal: DatabaseRefusal) -> bool:
         """Return whether all jobs that can't be repeated wait for this refusal to end, once one has failed."""
@@ -168,12 +166,18 @@ class ConnectionWaits:
         if (now := time.monotonic()) - self._logged_at < _LOG_INTERVAL_SECONDS:
             return
         self._logged_at = now
-        message = (
-            "Jobs are waiting for database connections. Raise the limit, or give workers and web servers fewer threads."
-            if refusal.refused is Refused.ANOTHER_CONNECTION
-            else "Jobs are waiting because the database refuses a login or a write. If its password has changed, "
-            "restart the worker with the new one."
-        )
+        if refusal.is_suspicion:
+            message = "Jobs are waiting for a test login after a database error. If it hangs, set connect_timeout."
+        elif refusal.refused is Refused.ANOTHER_CONNECTION:
+            message = (
+                "Jobs are waiting for database connections. Raise the limit, or give workers and web servers fewer "
+                "threads."
+            )
+        else:
+            message = (
+                "Jobs are waiting because the database refuses a login or a write. If its password has changed, "
+                "restart the worker with the new one."
+            )
         with suppress(Exception):
             about = self._directory.identify(claim)
             telemetry.warning(self._event, f"{message} Error: {refusal.problem}", about=about, alias=refusal.alias)

@@ -24,7 +24,14 @@ class TaskWaits(ConnectionWaits):
         else:  # The error has lost its frames, so a failed login to another alias looks like any other.
             may_be_login = result.error is not None and result.error.error_class == name_class(OperationalError)
         if may_be_login:
-            self.suspect_own_database()
+            self._suspect_own_database()
+
+    def _suspect_own_database(self) -> None:
+        """Aliases often share a server or a password, so tasks wait until a test of the queue's own has succeeded."""
+        alias = self._directory.database
+        known = [each.refusal for each in self.outages.list_current() if self.can_hold_every_type(each.refusal)]
+        problem = known[0].problem if known else f"The database {alias!r} hasn't answered a test yet."
+        self.outages.add(DatabaseRefusal(alias, Refused.LOGIN, problem, has_lost_job=True, is_suspicion=True))
 
     def can_hold_every_type(self, refusal: DatabaseRefusal) -> bool:
         """A full server can't, because the task that failed may only have met a statement timeout."""
