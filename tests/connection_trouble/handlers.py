@@ -10,10 +10,14 @@ from django.conf import settings
 from django.db import OperationalError, connections, transaction
 
 from django_pgbroker import enqueue, job
+from django_pgbroker.worker.handlers import outages
 from tests.celery_broker.results import FileResults
 from tests.maintenance.waiting import wait_until
 
 RECORDS = Path(settings.CELERY_FOLDER) / "records"
+
+if RECORDS.with_name("patient").exists():
+    outages._WAIT_SECONDS = 60
 
 
 def record(name):

@@ -109,6 +109,12 @@ def failing(site, databases):
 
 
 @pytest.fixture
+def patient(site):
+    """Workers wait for the result of each test login, however busy the machine is."""
+    (site.folder / "patient").touch()
+
+
+@pytest.fixture
 def send(site):
     def send(kind, name, alias="default", task="write", **options):
         if kind in ("ours", "theirs"):
@@ -252,6 +258,7 @@ def test_other_at_most_once_types_wait_after_the_queues_own_database_has_failed_
 
 @pytest.mark.parametrize("alias", ["default", "replica"])
 @pytest.mark.parametrize(("queue", "cause"), [("ours", "login"), ("ours", "full"), ("theirs", "login")])
+@pytest.mark.usefixtures("patient")
 def test_one_job_is_lost_if_another_alias_fails_together_with_the_queues(
     site, start, failing, send, *, queue, cause, alias
 ):
@@ -268,51 +275,52 @@ def test_one_job_is_lost_if_another_alias_fails_together_with_the_queues(
 
 
 @pytest.mark.parametrize("kind", ["thread_once", "async_once"])  # A child process logs in to record a start.
-@pytest.mark.parametrize(("cause", "alias"), [("login", "other"), ("full", "other"), ("dns", "replica")])
-def test_an_unrelated_alias_that_is_down_delays_no_job(site, start, failing, send, *, kind, cause, alias):
+@pytest.mark.parametrize("alias", ["other", "replica", "default"])
+def test_a_login_to_the_queues_database_that_hangs_delays_no_job_after_another_alias_has_failed(
+    site, start, failing, send, *, kind, alias
+):
     start("ours")
-    wait_for_claims([send(kind, "starts the executor")])
-    with failing(cause, alias):
-        wait_for_claims([send(kind, "lost", alias)])
-        (site.folder / "jobs.slow").touch()
-        handles = {name: send(kind, name) for name in "012"}
+    (site.folder / "jobs.slow").touch()
+    with failing("login", alias):
+        wait_for_claims([send("async_once" if kind == "thread_once" else "thread_once", "lost", alias)])
+        handles = {name: send(kind, name, "replica" if alias == "other" else "other") for name in "012"}
         wait_for_claims(handles.values())
         assert not Execution.objects.filter(outcome=Outcome.SNOOZED).exists()
     assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
     assert not site.workers[-1].has_logged("job.connection_unavailable")
 
 
-def test_jobs_keep_their_order_during_a_slow_login_after_a_replica_has_failed(site, start, failing, send):
+@pytest.mark.usefixtures("patient")
+def test_a_type_waits_after_a_replica_has_failed_with_default(site, start, failing, send, databases):
+    databases["default"]["NAME"] = databases["other"]["NAME"]  # So "other" looks like its replica.
     start("ours")
-    with failing("login", "replica"):
-        wait_for_claims([send("thread_once", "lost", "replica")])
-        (logins := site.folder / "jobs.logins").write_text("")
-        (site.folder / "jobs.delay").write_text("1")
-        handles = {name: send("thread_once", name) for name in "012"}
-        assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
-    assert [each for each in site.records if each in handles] == list(handles)
-    assert not Execution.objects.filter(outcome=Outcome.SNOOZED).exists()
-    assert not site.workers[-1].has_logged("job.connection_unavailable")
-    assert logins.read_text().count("pgbroker-slot") == 1
+    with failing("login", "default"), failing("login", "other"):
+        wait_for_claims([lost := send("thread_once", "lost", "other")])
+        wait_for_claims([waiting := send("thread_once", "waits", "other")])
+        assert read_endings(site, {"runs": send("async_once", "runs", "replica")}) == {"runs": RAN_ONCE}
+    assert read_endings(site, {"lost": lost, "waits": waiting}) == {"lost": FAILED, "waits": RAN_ONCE}
 
 
 @pytest.mark.parametrize("cause", ["login", "full"])
+@pytest.mark.usefixtures("patient")
 def test_only_jobs_that_cannot_be_repeated_wait_after_a_replica_has_failed_with_the_queue(
     site, start, failing, send, cause
 ):
     start("ours")
     with failing(cause, "jobs"), failing(cause, "replica"):
-        wait_for_claims([lost := send("thread_once", "lost", "replica")])
-        wait_for_claims([waiting := send("thread_once", "waits", "replica")])
+        (site.folder / "jobs.slow").touch()
+        lost, waiting = [send("thread_once", name, "replica") for name in ("lost", "waits")]
+        site.wait_for("lost")
+        (site.folder / "jobs.slow").unlink()
+        wait_for_claims([lost, waiting])
         assert read_endings(site, {"runs": send("thread", "runs")}) == {"runs": RAN_ONCE}
     assert read_endings(site, {"lost": lost, "waits": waiting}) == {"lost": FAILED, "waits": RAN_ONCE}
 
 
-@pytest.mark.parametrize("alias", ["jobs", "replica"])
-def test_an_outage_that_has_ended_costs_a_job_in_a_new_child_process_no_login(site, start, failing, send, alias):
+def test_an_outage_that_has_ended_costs_a_job_in_a_new_child_process_no_login(site, start, failing, send):
     start("ours", CHILD_MAX_JOBS=2)
-    with failing("login", "jobs"), failing("login", alias):
-        wait_for_claims([send("process_once", "lost", alias)])
+    with failing("login", "jobs"):
+        wait_for_claims([send("process_once", "lost", "jobs")])
         wait_for_claims([waiting := send("other_once", "waits")])
     assert read_endings(site, {"waits": waiting}) == {"waits": RAN_ONCE}
     wait_for_claims([send("other_once", "starts the second child process")])
@@ -320,6 +328,7 @@ def test_an_outage_that_has_ended_costs_a_job_in_a_new_child_process_no_login(si
     (logins := site.folder / "jobs.logins").write_text("")
     assert read_endings(site, {"later": send("other_once", "later")}) == {"later": RAN_ONCE}
     assert not has_handler_logged_in(logins)
+    assert "pgbroker-database-test" not in logins.read_text()
 
 
 @pytest.mark.expects_errors("QueryCanceled")

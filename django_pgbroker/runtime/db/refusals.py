@@ -6,6 +6,7 @@ Django has no signal for a failed connection, and a backend can raise anything. 
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from contextvars import Context
+from itertools import product
 from traceback import walk_tb
 from types import FrameType
 from typing import Any
@@ -84,13 +85,15 @@ def examine_task_error(error: BaseException | None) -> DatabaseRefusal | None:
     return None
 
 
-def names_essential_database(error: BaseException) -> bool:
-    """Return whether Django has failed to log in to a database with the name of an essential one, on any alias."""
+def find_related_alias(error: BaseException) -> str | None:
+    """If Django has failed to log in on any alias, return the first essential one whose database has the same name."""
     with suppress(Exception):
         causes = [each.__cause__ for each in _walk_causes(error) if issubclass(type(each), Error)]
         attempts = [each.pgconn for each in causes if isinstance(each, psycopg.OperationalError) and each.pgconn]
-        return any(each.db.decode(errors="replace") in _list_essential_names() for each in attempts)
-    return False
+        for attempt, alias in product(attempts, [*get_settings().databases, DEFAULT_DB_ALIAS]):
+            if attempt.db.decode(errors="replace") == _find_database_name(alias):
+                return alias
+    return None
 
 
 def apply_to_every_job_type(error: BaseException) -> None:
@@ -158,10 +161,11 @@ def is_essential(alias: str | None) -> bool:
     return alias == DEFAULT_DB_ALIAS or alias in get_settings().databases
 
 
-def _list_essential_names() -> list[str | None]:
-    aliases = [each for each in filter(is_essential, connections) if connections[each].vendor == "postgresql"]
-    databases = [connections.settings[each] for each in aliases]
-    return [each["NAME"] or resolve_options(each).get("dbname") for each in databases]
+def _find_database_name(alias: str) -> str | None:
+    if connections[alias].vendor != "postgresql":
+        return None
+    database = connections.settings[alias]
+    return database["NAME"] or resolve_options(database).get("dbname")
 
 
 def _explain_unopened(frame: FrameType, error: BaseException) -> tuple[Any, ...] | None:

@@ -33,7 +33,7 @@ from django_pgbroker.domain.refusals import DatabaseRefusal
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.registry import JobType, choose_retry_policy, registry
-from django_pgbroker.runtime.db.refusals import examine_error, examine_task_error, names_essential_database
+from django_pgbroker.runtime.db.refusals import examine_error, examine_task_error, find_related_alias
 from django_pgbroker.runtime.db.session_limits import find_exceeded, limit_sessions
 from django_pgbroker.runtime.payloads import has_secrets, load_arguments
 from django_pgbroker.runtime.redaction import redacting
@@ -181,6 +181,8 @@ class Executor:
             forbid_retry(result, job_type) if result.outcome is Outcome.INTERRUPTED else result
             for result in builder.build(jobs, raised)
         ]
+        if raised:
+            self.connection_waits.outages.wait_for_probes()
         if seconds := max(map(pause_seconds, results), default=0):
             time.sleep(seconds)
         return results
@@ -196,8 +198,6 @@ class Executor:
         if not job_type.is_atomic:
             self._require_databases(claim)
         try:
-            if self.connection_waits.needs_login and not can_repeat(job_type):
-                self.connection_waits.log_in()
             return self._arguments.load(job_type, claim)
         except Exception:
             self._unstarted.add(claim.lease_token)
@@ -275,6 +275,7 @@ class Executor:
             return self._result_of_value(job_type, claim, started, value)
         except BaseException as error:
             result = self._result_of_error(job_type, claim, error, microseconds_since(started))
+        self.connection_waits.outages.wait_for_probes()
         if seconds := pause_seconds(result):
             time.sleep(seconds)
         return result
@@ -375,13 +376,13 @@ class Executor:
                 return self._key_waits.postpone(self._directory.identify(claim), claim, str(error))
             may_repeat = may_repeat or asks_for_retry(error, job_type.error_rules)
             cause = (error.__cause__ or error) if type(error) is DatabaseNeeded else error
-            if not may_repeat and names_essential_database(cause):
-                self.connection_waits.needs_login = True
             if refusal := examine_task_error(cause) if job_type.no_retry_reason else examine_error(cause):
                 refusal = self.connection_waits.note(claim, refusal, is_lost=not may_repeat)
                 # A timeout or a shutdown during a login keeps its own outcome.
                 if may_repeat and isinstance(cause, Exception) and all(map(examine_error, walk_leaves(cause))):
                     return self.connection_waits.postpone(claim, refusal, has_started=has_started)
+            if not may_repeat and (alias := find_related_alias(cause)):
+                self.connection_waits.probe_after_loss(claim, alias)
             result = self._classify_error(job_type, claim, error, run_microseconds)._replace(refusal=refusal)
         except BaseException as broken:
             error = broken

@@ -4,6 +4,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 from django.db import connections
 
@@ -35,16 +36,12 @@ class Outage:
         with self._starting:
             now = time.monotonic()
             if self._thread is None or not (self._thread.is_alive() or self.is_over or now < self._retest_at):
-                thread = threading.Thread(target=self._run, name="pgbroker-database-test", daemon=True)
-                thread.start()
-                self._thread, self._wait_until = thread, now + _WAIT_SECONDS
+                self._thread, self._wait_until = _start_test(self._run), now + _WAIT_SECONDS
         self._thread.join(max(self._wait_until - now, 0.0))
         return self.is_over
 
     def _run(self) -> None:
-        refusal = self._test(self.refusal)
-        with suppress(Exception):
-            connections.close_all()
+        refusal = _run_test(self._test, self.refusal)
         if refusal and refusal.key == self.refusal.key:
             self.refusal = refusal.after(self.refusal)._replace(is_suspicion=False)
         self.is_over, self._retest_at = refusal is None, time.monotonic() + _RETEST_SECONDS
@@ -57,6 +54,8 @@ class Outages:
         self._test = test
         self._changing = threading.Lock()
         self._latest: dict[object, Outage] = {}
+        #: The thread that tests each guess, and until when a slot waits for it.
+        self._probes: dict[DatabaseRefusal, tuple[threading.Thread, float]] = {}
 
     def add(self, refusal: DatabaseRefusal) -> None:
         """A test that has already begun says nothing about this refusal, so it replaces the earlier outage."""
@@ -67,6 +66,25 @@ class Outages:
                 refusal = refusal.after(earlier.refusal)
             self._latest = {**self._latest, refusal.key: Outage(refusal, self._test)}
 
+    def probe(self, guess: DatabaseRefusal) -> None:
+        """Test a database in the background. It only holds jobs back once it has refused, not while it is slow."""
+        with self._changing:
+            running = {key: each for key, each in self._probes.items() if each[0].is_alive()}
+            if guess in running or any(each.refusal.covers(guess) for each in self.list_current()):
+                return
+            with suppress(RuntimeError):  # If no thread can start, the job must still keep its own error.
+                thread = _start_test(partial(self._run_probe, guess))
+                self._probes = {**running, guess: (thread, time.monotonic() + _WAIT_SECONDS)}
+
+    def _run_probe(self, guess: DatabaseRefusal) -> None:
+        if (refusal := _run_test(self._test, guess)) and refusal.key == guess.key:
+            self.add(refusal.after(guess))
+
+    def wait_for_probes(self) -> None:
+        """Call this in the slot of a failed job, so that its next job knows the result and spends no time on it."""
+        for thread, wait_until in self._probes.values():
+            thread.join(max(wait_until - time.monotonic(), 0.0))
+
     def list_current(self) -> list[Outage]:
         """Leave out an alias that a handler has added in another process, because it can't be tested here."""
         current = [each for each in self._latest.values() if not each.is_over]
@@ -74,3 +92,16 @@ class Outages:
 
     def has_ended(self, refusal: DatabaseRefusal) -> bool:
         return (outage := self._latest.get(refusal.key)) is not None and outage.is_over
+
+
+def _start_test(run: Callable[[], None]) -> threading.Thread:
+    thread = threading.Thread(target=run, name="pgbroker-database-test", daemon=True)
+    thread.start()
+    return thread
+
+
+def _run_test(test: DatabaseTest, known: DatabaseRefusal) -> DatabaseRefusal | None:
+    refusal = test(known)
+    with suppress(Exception):
+        connections.close_all()
+    return refusal

@@ -75,9 +75,6 @@ class ConnectionWaits:
         self, directory: Directory, event: str = "job.connection_unavailable", test: DatabaseTest = try_again
     ) -> None:
         self.outages = Outages(test)
-        #: Set if a job that can't be repeated has failed to log in, and its alias may share the queue's server or
-        #: password. The next such jobs then call ``log_in()`` before they start.
-        self.needs_login = False
         self._directory = directory
         self._event = event
         self._logged_at = -math.inf
@@ -91,10 +88,14 @@ class ConnectionWaits:
         self.outages.add(refusal)
         return refusal
 
-    def log_in(self) -> None:
-        """Raise while the queue's database refuses this thread. Otherwise the handler finds the connection open."""
-        connections[self._directory.database].ensure_connection()
-        self.needs_login = False
+    def probe_after_loss(self, claim: ClaimedJob, related: str) -> None:
+        """A job that can't be repeated has failed to log in, and aliases often share a server or a password.
+
+        If the queue's database refuses too, all such jobs wait for it. If the related one does, this job's type waits.
+        """
+        self.outages.probe(DatabaseRefusal(self._directory.database, Refused.LOGIN, "", has_lost_job=True))
+        if related != self._directory.database:
+            self.outages.probe(DatabaseRefusal(related, Refused.LOGIN, "").including(identify_type(claim)))
 
     def can_hold_every_type(self, refusal: DatabaseRefusal) -> bool:
         """Return whether all jobs that can't be repeated wait for this refusal to end, once one has failed."""

@@ -1,14 +1,11 @@
 """A file named after an alias replaces its connection parameters. An empty one makes the token service fail.
 
-While a file named ``<alias>.slow`` exists, logins wait. ``<alias>.delay`` holds the seconds that each login takes.
-Each login is recorded in ``<alias>.logins``.
+While a file named ``<alias>.slow`` exists, logins wait. Each login is recorded in ``<alias>.logins``.
 """
 
 import json
 import os
 import threading
-import time
-from contextlib import suppress
 from pathlib import Path
 
 from django.conf import settings
@@ -25,8 +22,6 @@ class DatabaseWrapper(base.DatabaseWrapper):
     def get_connection_params(self):
         folder = Path(settings.CELERY_FOLDER)
         wait_until(lambda: not (folder / f"{self.alias}.slow").exists(), "logins are fast again", seconds=120)
-        with suppress(FileNotFoundError):
-            time.sleep(float((folder / f"{self.alias}.delay").read_text() or 0))
         with (folder / f"{self.alias}.logins").open("a") as logins:
             logins.write(f"{os.getpid()} {threading.current_thread().name}\n")
         try:

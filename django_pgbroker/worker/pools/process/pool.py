@@ -11,7 +11,7 @@ from contextlib import suppress
 from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import decide_after_child_death, interrupt, release
 from django_pgbroker.domain.executor_kinds import ExecutorKind
-from django_pgbroker.domain.failures.no_retry import forbid_retry
+from django_pgbroker.domain.failures.no_retry import can_repeat, forbid_retry
 from django_pgbroker.domain.job_logs import LogLine
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.refusals import DatabaseRefusal
@@ -289,13 +289,17 @@ class ProcessPool:
             self._deliver(result)
 
     def _update_refusals(self, claim: ClaimedJob, result: AttemptResult) -> None:
-        """Keep a refusal for the other children, until a job that needs its database has run, or any if none does."""
+        """Keep a refusal for the other children, until a job that it holds back has run, or any if it names no type."""
         if refusal := result.refusal:
             if not any(each.covers(refusal) for each in self._refusals):
                 self._refusals += (refusal,)
         elif result.outcome is not Outcome.RELEASED:
-            job_type = identify_type(claim)
-            self._refusals = tuple(each for each in self._refusals if each.job_types and not each.applies_to(job_type))
+            job_type, runs_once = identify_type(claim), not can_repeat(self._directory.job_types[claim.job_type_id])
+            self._refusals = tuple(
+                each
+                for each in self._refusals
+                if each.job_types and not each.applies_to(job_type) and not (each.has_lost_job and runs_once)
+            )
 
     def _take_recalled(self, child: ChildProcess, purpose: bytes, tokens: list[int]) -> None:
         child.is_recalled = False
