@@ -75,6 +75,12 @@ def time_out(name, alias):
         query(alias, "select pg_sleep(60)")
 
 
+@job("trouble.long_once", executor="process", at_most_once=True)
+def run_until_finished(name):
+    record(name)
+    wait_until(RECORDS.with_name(name).exists, "the test ends the job")
+
+
 @job("trouble.eager")
 def write_eagerly(name, alias):
     current_app.tasks["write"].apply([name, alias]).get()

@@ -232,6 +232,18 @@ def test_a_new_child_process_knows_of_the_outage(site, start, failing, send):
     assert read_endings(site, handles) == {"a": FAILED, "b": RAN_ONCE, "c": RAN_ONCE}
 
 
+def test_a_job_that_began_before_the_outage_does_not_end_it_for_new_child_processes(site, start, failing, send):
+    start("ours", slots=2, CHILD_MAX_JOBS=1)
+    long = enqueue("trouble.long_once", {"name": "long"}, queue="ours")
+    site.wait_for("long")
+    with failing("login", "jobs"):
+        wait_for_claims([lost := send("process_once", "lost", "jobs")])
+        site.finish("long")
+        wait_for_claims([long])
+        wait_for_claims([waiting := send("other_once", "waits", "jobs")])
+    assert read_endings(site, {"lost": lost, "waits": waiting}) == {"lost": FAILED, "waits": RAN_ONCE}
+
+
 @pytest.mark.parametrize(("alias", "endings"), [("jobs", {FAILED: 1, RAN_ONCE: 5}), ("default", {FAILED: 6})])
 def test_unknown_task_types_only_wait_for_the_queues_own_database(site, start, failing, send, *, alias, endings):
     start("theirs")
@@ -258,7 +270,6 @@ def test_other_at_most_once_types_wait_after_the_queues_own_database_has_failed_
 
 @pytest.mark.parametrize("alias", ["default", "replica"])
 @pytest.mark.parametrize(("queue", "cause"), [("ours", "login"), ("ours", "full"), ("theirs", "login")])
-@pytest.mark.usefixtures("patient")
 def test_one_job_is_lost_if_another_alias_fails_together_with_the_queues(
     site, start, failing, send, *, queue, cause, alias
 ):
@@ -275,45 +286,81 @@ def test_one_job_is_lost_if_another_alias_fails_together_with_the_queues(
 
 
 @pytest.mark.parametrize("kind", ["thread_once", "async_once"])  # A child process logs in to record a start.
-@pytest.mark.parametrize("alias", ["other", "replica", "default"])
-def test_a_login_to_the_queues_database_that_hangs_delays_no_job_after_another_alias_has_failed(
-    site, start, failing, send, *, kind, alias
+@pytest.mark.parametrize("is_essential", [False, True])
+def test_a_login_to_the_queues_database_that_hangs_delays_no_job_after_another_database_has_failed(
+    site, start, failing, send, databases, *, kind, is_essential
 ):
+    alias = "default" if is_essential else "other"
+    databases[alias]["NAME"] = databases["other"]["NAME"]
     start("ours")
     (site.folder / "jobs.slow").touch()
     with failing("login", alias):
         wait_for_claims([send("async_once" if kind == "thread_once" else "thread_once", "lost", alias)])
-        handles = {name: send(kind, name, "replica" if alias == "other" else "other") for name in "012"}
+        handles = {name: send(kind, name, "replica") for name in "012"}
         wait_for_claims(handles.values())
         assert not Execution.objects.filter(outcome=Outcome.SNOOZED).exists()
     assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
     assert not site.workers[-1].has_logged("job.connection_unavailable")
 
 
+def test_jobs_keep_their_order_while_the_test_after_a_replicas_failure_hangs(site, start, failing, send):
+    start("ours")
+    (site.folder / "jobs.slow_test").touch()
+    with failing("login", "replica"):
+        wait_for_claims([send("thread_once", "lost", "replica")])
+        (logins := site.folder / "jobs.logins").write_text("")
+        handles = {name: send("thread_once", name) for name in "012"}
+        assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
+    assert not Execution.objects.filter(outcome=Outcome.SNOOZED).exists()
+    assert logins.read_text().count("pgbroker-slot") == 1
+
+
 @pytest.mark.usefixtures("patient")
-def test_a_type_waits_after_a_replica_has_failed_with_default(site, start, failing, send, databases):
+def test_a_later_job_need_not_log_in_after_a_replica_has_failed(site, start, failing, send):
+    start("ours")
+    with failing("login", "replica"):
+        wait_for_claims([send("thread_once", "lost", "replica")])
+    (site.folder / "jobs.slow").touch()
+    assert read_endings(site, {"later": send("thread_once", "later")}) == {"later": RAN_ONCE}
+
+
+@pytest.mark.usefixtures("patient")
+def test_one_job_is_lost_if_default_fails_together_with_a_queues_database_of_another_name(
+    site, start, failing, send, databases
+):
+    databases["default"]["NAME"] = databases["other"]["NAME"]
+    start("ours")
+    with failing("login", "default"), failing("login", "jobs"):
+        wait_for_claims([lost := send("thread_once", "lost")])
+        wait_for_claims([waiting := send("async_once", "waits")])
+    assert read_endings(site, {"lost": lost, "waits": waiting}) == {"lost": FAILED, "waits": RAN_ONCE}
+
+
+@pytest.mark.parametrize("is_test_slow", [False, True])
+def test_a_type_waits_after_a_replica_has_failed_with_default(site, start, failing, send, databases, *, is_test_slow):
     databases["default"]["NAME"] = databases["other"]["NAME"]  # So "other" looks like its replica.
     start("ours")
+    if is_test_slow:
+        (site.folder / "default.slow_test").touch()
     with failing("login", "default"), failing("login", "other"):
         wait_for_claims([lost := send("thread_once", "lost", "other")])
         wait_for_claims([waiting := send("thread_once", "waits", "other")])
         assert read_endings(site, {"runs": send("async_once", "runs", "replica")}) == {"runs": RAN_ONCE}
+    (site.folder / "default.slow_test").unlink(missing_ok=True)
     assert read_endings(site, {"lost": lost, "waits": waiting}) == {"lost": FAILED, "waits": RAN_ONCE}
 
 
 @pytest.mark.parametrize("cause", ["login", "full"])
-@pytest.mark.usefixtures("patient")
 def test_only_jobs_that_cannot_be_repeated_wait_after_a_replica_has_failed_with_the_queue(
     site, start, failing, send, cause
 ):
     start("ours")
     with failing(cause, "jobs"), failing(cause, "replica"):
-        (site.folder / "jobs.slow").touch()
+        (site.folder / "jobs.slow_test").touch()
         lost, waiting = [send("thread_once", name, "replica") for name in ("lost", "waits")]
-        site.wait_for("lost")
-        (site.folder / "jobs.slow").unlink()
         wait_for_claims([lost, waiting])
         assert read_endings(site, {"runs": send("thread", "runs")}) == {"runs": RAN_ONCE}
+    (site.folder / "jobs.slow_test").unlink()
     assert read_endings(site, {"lost": lost, "waits": waiting}) == {"lost": FAILED, "waits": RAN_ONCE}
 
 

@@ -181,8 +181,6 @@ class Executor:
             forbid_retry(result, job_type) if result.outcome is Outcome.INTERRUPTED else result
             for result in builder.build(jobs, raised)
         ]
-        if raised:
-            self.connection_waits.outages.wait_for_probes()
         if seconds := max(map(pause_seconds, results), default=0):
             time.sleep(seconds)
         return results
@@ -195,9 +193,10 @@ class Executor:
     def _load(self, job_type: JobType, claim: ClaimedJob) -> dict[str, Any]:
         """Return the handler's arguments, or raise ``NotStarted`` if the job must not start."""
         self._refuse_repeat(job_type, claim)
-        if not job_type.is_atomic:
-            self._require_databases(claim)
         try:
+            self.connection_waits.log_in_if_in_doubt(claim)
+            if not job_type.is_atomic:
+                self._require_databases(claim)
             return self._arguments.load(job_type, claim)
         except Exception:
             self._unstarted.add(claim.lease_token)

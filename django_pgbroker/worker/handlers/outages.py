@@ -56,6 +56,8 @@ class Outages:
         self._latest: dict[object, Outage] = {}
         #: The thread that tests each guess, and until when a slot waits for it.
         self._probes: dict[DatabaseRefusal, tuple[threading.Thread, float]] = {}
+        #: The guesses that jobs must rule out with their own login, because no test has answered yet.
+        self.doubts: frozenset[DatabaseRefusal] = frozenset()
 
     def add(self, refusal: DatabaseRefusal) -> None:
         """A test that has already begun says nothing about this refusal, so it replaces the earlier outage."""
@@ -66,19 +68,27 @@ class Outages:
                 refusal = refusal.after(earlier.refusal)
             self._latest = {**self._latest, refusal.key: Outage(refusal, self._test)}
 
-    def probe(self, guess: DatabaseRefusal) -> None:
-        """Test a database in the background. It only holds jobs back once it has refused, not while it is slow."""
+    def probe(self, guess: DatabaseRefusal, *, is_doubt: bool) -> None:
+        """Test a database in the background, and add an outage if it refuses. Until then, a doubt is in ``doubts``."""
         with self._changing:
-            running = {key: each for key, each in self._probes.items() if each[0].is_alive()}
-            if guess in running or any(each.refusal.covers(guess) for each in self.list_current()):
+            if any(each.refusal.covers(guess) for each in self.list_current()):
                 return
-            with suppress(RuntimeError):  # If no thread can start, the job must still keep its own error.
-                thread = _start_test(partial(self._run_probe, guess))
-                self._probes = {**running, guess: (thread, time.monotonic() + _WAIT_SECONDS)}
+            if is_doubt:
+                self.doubts |= {guess}
+            running = {key: each for key, each in self._probes.items() if each[0].is_alive()}
+            if guess not in running:
+                with suppress(RuntimeError):  # If no thread can start, the job must still keep its own error.
+                    thread = _start_test(partial(self._run_probe, guess))
+                    self._probes = {**running, guess: (thread, time.monotonic() + _WAIT_SECONDS)}
 
     def _run_probe(self, guess: DatabaseRefusal) -> None:
         if (refusal := _run_test(self._test, guess)) and refusal.key == guess.key:
             self.add(refusal.after(guess))
+        self.end_doubt(guess)
+
+    def end_doubt(self, guess: DatabaseRefusal) -> None:
+        with self._changing:
+            self.doubts -= {guess}
 
     def wait_for_probes(self) -> None:
         """Call this in the slot of a failed job, so that its next job knows the result and spends no time on it."""

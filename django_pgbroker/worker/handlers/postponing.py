@@ -93,9 +93,19 @@ class ConnectionWaits:
 
         If the queue's database refuses too, all such jobs wait for it. If the related one does, this job's type waits.
         """
-        self.outages.probe(DatabaseRefusal(self._directory.database, Refused.LOGIN, "", has_lost_job=True))
-        if related != self._directory.database:
-            self.outages.probe(DatabaseRefusal(related, Refused.LOGIN, "").including(identify_type(claim)))
+        own = self._directory.database
+        self.outages.probe(DatabaseRefusal(own, Refused.LOGIN, "", has_lost_job=True), is_doubt=related == own)
+        if related != own:
+            guess = DatabaseRefusal(related, Refused.LOGIN, "").including(identify_type(claim))
+            self.outages.probe(guess, is_doubt=True)
+
+    def log_in_if_in_doubt(self, claim: ClaimedJob) -> None:
+        """Raise if the related database refuses this job. Call this before ``list_refusals()``, or both can miss it."""
+        for guess in self.outages.doubts:
+            if self._holds_back(guess, claim):
+                assert guess.alias is not None
+                connections[guess.alias].ensure_connection()
+                self.outages.end_doubt(guess)
 
     def can_hold_every_type(self, refusal: DatabaseRefusal) -> bool:
         """Return whether all jobs that can't be repeated wait for this refusal to end, once one has failed."""
@@ -109,14 +119,15 @@ class ConnectionWaits:
         return [
             each
             for each in outages
-            if each.refusal.applies_to(identify_type(claim))
-            or (earlier and earlier.key == each.refusal.key)
-            or (
-                each.refusal.has_lost_job
-                and self.can_hold_every_type(each.refusal)
-                and not can_repeat(self._directory.job_types[claim.job_type_id])
-            )
+            if self._holds_back(each.refusal, claim) or (earlier and earlier.key == each.refusal.key)
         ]
+
+    def _holds_back(self, refusal: DatabaseRefusal, claim: ClaimedJob) -> bool:
+        return refusal.applies_to(identify_type(claim)) or (
+            refusal.has_lost_job
+            and self.can_hold_every_type(refusal)
+            and not can_repeat(self._directory.job_types[claim.job_type_id])
+        )
 
     def list_refusals(self, claim: ClaimedJob) -> list[DatabaseRefusal]:
         """Return the refusals to rule out before the job starts, including one that it met on another worker."""

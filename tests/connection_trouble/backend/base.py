@@ -1,6 +1,7 @@
 """A file named after an alias replaces its connection parameters. An empty one makes the token service fail.
 
-While a file named ``<alias>.slow`` exists, logins wait. Each login is recorded in ``<alias>.logins``.
+While a file named ``<alias>.slow`` exists, logins wait. ``<alias>.slow_test`` only holds the worker's test logins.
+Each login is recorded in ``<alias>.logins``.
 """
 
 import json
@@ -21,7 +22,9 @@ class TokenError(Exception):
 class DatabaseWrapper(base.DatabaseWrapper):
     def get_connection_params(self):
         folder = Path(settings.CELERY_FOLDER)
-        wait_until(lambda: not (folder / f"{self.alias}.slow").exists(), "logins are fast again", seconds=120)
+        is_test = threading.current_thread().name == "pgbroker-database-test"
+        holds = [folder / f"{self.alias}.{suffix}" for suffix in (["slow", "slow_test"] if is_test else ["slow"])]
+        wait_until(lambda: not any(each.exists() for each in holds), "logins are fast again", seconds=120)
         with (folder / f"{self.alias}.logins").open("a") as logins:
             logins.write(f"{os.getpid()} {threading.current_thread().name}\n")
         try:

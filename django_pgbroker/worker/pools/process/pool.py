@@ -285,20 +285,20 @@ class ProcessPool:
         self._stop_watching_heartbeat(token)
         if (claim := child.held.pop(token, None)) is not None:
             if result.refusal or self._refusals:
-                self._update_refusals(claim, result)
+                self._update_refusals(child, claim, result)
             self._deliver(result)
 
-    def _update_refusals(self, claim: ClaimedJob, result: AttemptResult) -> None:
+    def _update_refusals(self, child: ChildProcess, claim: ClaimedJob, result: AttemptResult) -> None:
         """Keep a refusal for the other children, until a job that it holds back has run, or any if it names no type."""
         if refusal := result.refusal:
             if not any(each.covers(refusal) for each in self._refusals):
                 self._refusals += (refusal,)
         elif result.outcome is not Outcome.RELEASED:
             job_type, runs_once = identify_type(claim), not can_repeat(self._directory.job_types[claim.job_type_id])
+            # A job that its child got before the refusal proves nothing.
+            ended = [each for each in child.refusals if each.has_lost_job and runs_once]
             self._refusals = tuple(
-                each
-                for each in self._refusals
-                if each.job_types and not each.applies_to(job_type) and not (each.has_lost_job and runs_once)
+                each for each in self._refusals if each.job_types and not (each.applies_to(job_type) or each in ended)
             )
 
     def _take_recalled(self, child: ChildProcess, purpose: bytes, tokens: list[int]) -> None:

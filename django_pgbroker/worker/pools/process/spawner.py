@@ -85,7 +85,7 @@ class ChildProcess:
         self.missing: Mapping[int, str] = {}
         self._queue_count = 0
         self._muted: frozenset[int] = frozenset()
-        self._refusals: tuple[DatabaseRefusal, ...] = ()
+        self.refusals: tuple[DatabaseRefusal, ...] = ()
         self._frames = FrameReader()
         self._outgoing = bytearray(pack_object(Frame.CONFIG, config))
         self._send_lock = threading.Lock()
@@ -135,9 +135,9 @@ class ChildProcess:
 
     def set_refusals(self, refusals: tuple[DatabaseRefusal, ...]) -> None:
         """Send the refusals that children have met, if there are new ones."""
-        if added := [each for each in refusals if each not in self._refusals]:
+        if added := [each for each in refusals if each not in self.refusals]:
             self.flush(pack_object(Frame.REFUSALS, added))
-        self._refusals = refusals
+        self.refusals = refusals
 
     def recall(self, purpose: bytes) -> None:
         """Ask for the claims that have not started. The reply echoes ``purpose``."""
