@@ -29,7 +29,7 @@ class DatabaseRefusal(NamedTuple):
         job_types: The job types that are known to need what was refused.
         has_lost_job: Whether a job that can't be repeated has failed. All such jobs then wait while the queue's own
             database refuses to connect, because a worker only learns from a failure that a job type needs a database.
-        is_suspicion: Whether only a failure in another process suggests it, and no test has failed yet.
+        is_suspicion: Whether only a failure of another alias or process suggests it, and no test has failed yet.
         has_started: Whether the job's handler may have run.
         header: For a postponed job, the JSON to store as its ``REFUSAL_HEADER``.
     """
@@ -64,3 +64,8 @@ class DatabaseRefusal(NamedTuple):
             has_lost_job=self.has_lost_job or earlier.has_lost_job,
             is_suspicion=self.is_suspicion and earlier.is_suspicion,
         )
+
+
+def suspect_login(alias: str) -> DatabaseRefusal:
+    problem = f"The database {alias!r} hasn't answered a test yet."
+    return DatabaseRefusal(alias, Refused.LOGIN, problem, is_suspicion=True)

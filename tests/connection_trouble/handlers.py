@@ -101,11 +101,14 @@ def write_in_own_thread(name, alias):
             thread.submit(connections.close_all)
 
 
-@job("trouble.chunk", chunk=10, arguments=dict)
 def write_chunk(jobs):
     for each in jobs:
         write(**each.arguments)
         each.complete()
+
+
+job("trouble.chunk", chunk=10, arguments=dict)(write_chunk)
+job("trouble.chunk_once", chunk=10, arguments=dict, at_most_once=True)(write_chunk)
 
 
 class DatabaseResults(FileResults):

@@ -3,6 +3,7 @@
 import json
 import signal
 import socket
+import time
 from collections import Counter
 from contextlib import contextmanager
 from functools import partial
@@ -324,15 +325,34 @@ def test_a_later_job_need_not_log_in_after_a_replica_has_failed(site, start, fai
     assert read_endings(site, {"later": send("thread_once", "later")}) == {"later": RAN_ONCE}
 
 
-@pytest.mark.usefixtures("patient")
-def test_one_job_is_lost_if_default_fails_together_with_a_queues_database_of_another_name(
+def test_a_job_that_times_out_in_its_login_after_a_replica_has_failed_is_not_lost(
     site, start, failing, send, databases
 ):
     databases["default"]["NAME"] = databases["other"]["NAME"]
     start("ours")
-    with failing("login", "default"), failing("login", "jobs"):
-        wait_for_claims([lost := send("thread_once", "lost")])
-        wait_for_claims([waiting := send("async_once", "waits")])
+    (site.folder / "default.slow").touch()
+    with failing("login", "other"):
+        wait_for_claims([lost := send("process_once", "lost", "other")])
+    wait_for_claims([waiting := send("process_once", "waits", "replica", timeout=5)])
+    (site.folder / "default.slow").unlink()
+    assert read_endings(site, {"lost": lost, "waits": waiting}) == {"lost": FAILED, "waits": RAN_ONCE}
+
+
+@pytest.mark.usefixtures("patient")
+@pytest.mark.parametrize("kind", ["thread_once", "chunk_once"])
+def test_one_job_is_lost_if_default_fails_together_with_a_queues_database_of_another_name(
+    site, start, failing, send, databases, *, kind
+):
+    databases["default"]["NAME"] = databases["other"]["NAME"]
+    start("ours")
+    with failing("login", "jobs"), failing("login", "default"):
+        (site.folder / "jobs.slow_test").touch()
+        lost = send(kind, "lost")
+        site.wait_for("lost")
+        waiting = send("chunk_once" if kind == "thread_once" else "thread_once", "waits")
+        time.sleep(1)  # A slot that didn't wait for the test would now start the second job.
+        (site.folder / "jobs.slow_test").unlink()
+        wait_for_claims([lost, waiting])
     assert read_endings(site, {"lost": lost, "waits": waiting}) == {"lost": FAILED, "waits": RAN_ONCE}
 
 

@@ -181,6 +181,8 @@ class Executor:
             forbid_retry(result, job_type) if result.outcome is Outcome.INTERRUPTED else result
             for result in builder.build(jobs, raised)
         ]
+        if any(each.error for each in results):
+            self.connection_waits.outages.wait_for_probes()
         if seconds := max(map(pause_seconds, results), default=0):
             time.sleep(seconds)
         return results
@@ -194,7 +196,9 @@ class Executor:
         """Return the handler's arguments, or raise ``NotStarted`` if the job must not start."""
         self._refuse_repeat(job_type, claim)
         try:
-            self.connection_waits.log_in_if_in_doubt(claim)
+            for doubt in self.connection_waits.list_doubts(claim):
+                with self._waiting_if_stopped(claim, doubt):
+                    self.connection_waits.log_in(doubt)
             if not job_type.is_atomic:
                 self._require_databases(claim)
             return self._arguments.load(job_type, claim)

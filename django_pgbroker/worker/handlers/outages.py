@@ -83,7 +83,7 @@ class Outages:
 
     def _run_probe(self, guess: DatabaseRefusal) -> None:
         if (refusal := _run_test(self._test, guess)) and refusal.key == guess.key:
-            self.add(refusal.after(guess))
+            self.add(refusal.after(guess)._replace(is_suspicion=False))
         self.end_doubt(guess)
 
     def end_doubt(self, guess: DatabaseRefusal) -> None:

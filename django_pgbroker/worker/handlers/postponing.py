@@ -16,7 +16,7 @@ from django_pgbroker.domain.internal_headers import REFUSAL_HEADER
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
-from django_pgbroker.domain.refusals import DatabaseRefusal, Refused
+from django_pgbroker.domain.refusals import DatabaseRefusal, Refused, suspect_login
 from django_pgbroker.domain.sensitive import WAITING_FOR_KEY
 from django_pgbroker.domain.states import WAITING_FOR_CONNECTION, JobState, Outcome, OutcomeCause
 from django_pgbroker.runtime.db.alias_users import identify_type
@@ -94,18 +94,19 @@ class ConnectionWaits:
         If the queue's database refuses too, all such jobs wait for it. If the related one does, this job's type waits.
         """
         own = self._directory.database
-        self.outages.probe(DatabaseRefusal(own, Refused.LOGIN, "", has_lost_job=True), is_doubt=related == own)
+        self.outages.probe(suspect_login(own)._replace(has_lost_job=True), is_doubt=related == own)
         if related != own:
-            guess = DatabaseRefusal(related, Refused.LOGIN, "").including(identify_type(claim))
-            self.outages.probe(guess, is_doubt=True)
+            self.outages.probe(suspect_login(related).including(identify_type(claim)), is_doubt=True)
 
-    def log_in_if_in_doubt(self, claim: ClaimedJob) -> None:
-        """Raise if the related database refuses this job. Call this before ``list_refusals()``, or both can miss it."""
-        for guess in self.outages.doubts:
-            if self._holds_back(guess, claim):
-                assert guess.alias is not None
-                connections[guess.alias].ensure_connection()
-                self.outages.end_doubt(guess)
+    def list_doubts(self, claim: ClaimedJob) -> list[DatabaseRefusal]:
+        """Call this before ``list_refusals()``. Otherwise both can miss a test that fails in between."""
+        return [each for each in self.outages.doubts if self._holds_back(each, claim)]
+
+    def log_in(self, doubt: DatabaseRefusal) -> None:
+        """Raise if the database refuses this thread. Otherwise the handler finds the connection open."""
+        assert doubt.alias is not None
+        connections[doubt.alias].ensure_connection()
+        self.outages.end_doubt(doubt)
 
     def can_hold_every_type(self, refusal: DatabaseRefusal) -> bool:
         """Return whether all jobs that can't be repeated wait for this refusal to end, once one has failed."""

@@ -4,7 +4,7 @@ from django.db import OperationalError, connections
 
 from django_pgbroker.domain.failures.classification import name_class
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
-from django_pgbroker.domain.refusals import DatabaseRefusal, Refused
+from django_pgbroker.domain.refusals import DatabaseRefusal, Refused, suspect_login
 from django_pgbroker.runtime.db.refusals import try_for_other_process
 from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.handlers.outages import Outage
@@ -28,10 +28,9 @@ class TaskWaits(ConnectionWaits):
 
     def _suspect_own_database(self) -> None:
         """Aliases often share a server or a password, so tasks wait until a test of the queue's own has succeeded."""
-        alias = self._directory.database
+        suspicion = suspect_login(self._directory.database)
         known = [each.refusal for each in self.outages.list_current() if self.can_hold_every_type(each.refusal)]
-        problem = known[0].problem if known else f"The database {alias!r} hasn't answered a test yet."
-        self.outages.add(DatabaseRefusal(alias, Refused.LOGIN, problem, has_lost_job=True, is_suspicion=True))
+        self.outages.add(suspicion._replace(problem=(known[0] if known else suspicion).problem, has_lost_job=True))
 
     def can_hold_every_type(self, refusal: DatabaseRefusal) -> bool:
         """A full server can't, because the task that failed may only have met a statement timeout."""
