@@ -330,6 +330,9 @@ def test_a_job_that_times_out_in_its_login_after_a_replica_has_failed_is_not_los
 ):
     databases["default"]["NAME"] = databases["other"]["NAME"]
     start("ours")
+    with failing("login", "default"):  # An outage that has ended says nothing about the next.
+        wait_for_claims([earlier := send("process", "earlier")])
+    assert read_endings(site, {"earlier": earlier}) == {"earlier": REPEATED}
     (site.folder / "default.slow").touch()
     with failing("login", "other"):
         wait_for_claims([lost := send("process_once", "lost", "other")])

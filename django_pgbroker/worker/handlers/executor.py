@@ -197,14 +197,19 @@ class Executor:
         self._refuse_repeat(job_type, claim)
         try:
             for doubt in self.connection_waits.list_doubts(claim):
-                with self._waiting_if_stopped(claim, doubt):
-                    self.connection_waits.log_in(doubt)
+                self._rule_out(claim, doubt)
             if not job_type.is_atomic:
                 self._require_databases(claim)
             return self._arguments.load(job_type, claim)
         except Exception:
             self._unstarted.add(claim.lease_token)
             raise
+
+    def _rule_out(self, claim: ClaimedJob, doubt: DatabaseRefusal) -> None:
+        try:
+            self.connection_waits.log_in(doubt)
+        except JobStopped:  # The handler hasn't started, and may need no database.
+            self._wait(claim, self.connection_waits.note(claim, doubt))
 
     def _require_databases(self, claim: ClaimedJob) -> None:
         if refusals := self.connection_waits.list_refusals(claim):
