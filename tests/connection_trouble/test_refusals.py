@@ -333,10 +333,12 @@ def test_a_job_that_times_out_in_its_login_after_a_replica_has_failed_is_not_los
     with failing("login", "default"):  # An outage that has ended says nothing about the next.
         wait_for_claims([earlier := send("process", "earlier")])
     assert read_endings(site, {"earlier": earlier}) == {"earlier": REPEATED}
+    disconnect(databases["default"])
     (site.folder / "default.slow").touch()
     with failing("login", "other"):
         wait_for_claims([lost := send("process_once", "lost", "other")])
     wait_for_claims([waiting := send("process_once", "waits", "replica", timeout=5)])
+    assert Execution.objects.filter(job_id=waiting.id, outcome=Outcome.SNOOZED).exists()
     (site.folder / "default.slow").unlink()
     assert read_endings(site, {"lost": lost, "waits": waiting}) == {"lost": FAILED, "waits": RAN_ONCE}
 
