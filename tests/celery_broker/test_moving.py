@@ -2,10 +2,12 @@
 
 import json
 import signal
+import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from io import StringIO
+from threading import Timer
 from uuid import uuid4
 
 import kombu
@@ -26,7 +28,7 @@ from django_pgbroker import (
 )
 from django_pgbroker.contrib.celery import app as finder
 from django_pgbroker.contrib.celery.moving import inbound, outbound
-from django_pgbroker.contrib.celery.moving.move import BATCH, BATCH_BYTES, Move
+from django_pgbroker.contrib.celery.moving.move import BATCH, BATCH_BYTES, Move, connect, read_broker
 from django_pgbroker.contrib.celery.reporting import find_message
 from django_pgbroker.models import DeadLetter, Job, JobPayload
 from django_pgbroker.operations.doctor.runner import run_checks
@@ -300,6 +302,35 @@ def test_a_target_that_fills_up_keeps_the_rest_here(app, queue, echo, rabbitmq):
 
     assert stored_ids()
     assert sorted(ids_of(rabbitmq.take(queue)) + stored_ids()) == sorted(sent)
+
+
+def test_a_target_that_stops_reading_for_a_while_gets_each_task_once(queue, echo, broker, monkeypatch):
+    # The second batch is larger than the sockets' buffers.
+    sent = [echo.delay("x" * size).id for size in (1, 60_000) for _ in range(BATCH)]
+    original, resume = outbound._send, Timer(4, broker.process.send_signal, [signal.SIGCONT])
+
+    def stall(progress, *arguments):
+        if progress.moved:  # The queue is declared, so the whole batch is sent without a reply.
+            broker.process.send_signal(signal.SIGSTOP)
+            resume.start()
+        return original(progress, *arguments)
+
+    monkeypatch.setattr(outbound, "_send", stall)
+    try:
+        move(OWN, broker.url)
+    finally:
+        resume.join()
+
+    assert ids_of(broker.take(queue)) == sent
+
+
+@pytest.mark.skipif(not hasattr(socket, "TCP_USER_TIMEOUT"), reason="Only Linux has this timeout.")
+def test_the_socket_settings_of_rabbitmq_apply(app, rabbitmq):
+    own = {socket.TCP_USER_TIMEOUT: 7_000, socket.TCP_KEEPCNT: 4}
+    app.conf.broker_transport_options = {"socket_settings": own}
+
+    with connect(read_broker(rabbitmq.url)) as other:
+        assert {option: other.connection.sock.getsockopt(socket.IPPROTO_TCP, option) for option in own} == own
 
 
 def test_a_header_that_rabbitmq_cannot_carry_does_not_hold_up_other_tasks(queue, echo, rabbitmq):
@@ -605,7 +636,9 @@ with open("/proc/self/status") as status:
 @pytest.mark.parametrize("count", [1_000, 100_000])
 def test_a_large_backlog_moves_in_and_out(app, queue, broker, count):
     """With ``-s``, this prints the time and the peak memory of each move."""
-    with app.connection_for_write(broker.url) as other:
+    # RabbitMQ stops reading from a fast publisher, and py-amqp would drop the connection after a second of that.
+    options = {"socket_settings": {socket.TCP_USER_TIMEOUT: 0}}
+    with app.connection_for_write(broker.url, transport_options=options) as other:
         kombu.Queue(queue, channel=other.default_channel).declare()
         producer = other.Producer()
         for number in range(count):

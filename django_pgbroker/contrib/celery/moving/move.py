@@ -1,5 +1,6 @@
 """The state of one move, and the connection to its other broker."""
 
+import socket
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -94,10 +95,15 @@ def read_broker(url: str) -> Destination:
 
 def connect(broker: Destination) -> Any:
     """Connect with the app's settings for TLS, logins and transport options, as its workers would."""
+    options: dict[str, Any]
     if broker.kind == "redis":
         options = {"socket_timeout": broker.timeout, "socket_connect_timeout": broker.timeout}
     else:
         options = {"confirm_publish": False}  # The sender waits for the confirmations of a whole batch.
+        # py-amqp's own limit is a second. If RabbitMQ stopped reading for longer, part of a batch would be repeated.
+        if option := getattr(socket, "TCP_USER_TIMEOUT", None):
+            own = get_app().conf.broker_transport_options.get("socket_settings") or {}
+            options["socket_settings"] = {option: int(broker.timeout * 1000), **own}
     connection = get_app().connection_for_write(broker.url, transport_options=options)
     return connection.ensure_connection(max_retries=0, reraise_as_library_errors=False)
 
