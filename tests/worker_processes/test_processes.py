@@ -158,13 +158,17 @@ def test_until_empty_ends_when_every_process_has_nothing_left(start, tracker):
     assert not supervisor.has_logged("supervisor.worker_restarted")
 
 
-def test_only_the_first_two_processes_run_maintenance(supervise, rows):
-    """The second is a standby in case the first is killed. More would only use up connections."""
+def test_only_two_processes_keep_running_maintenance(supervise, rows):
+    """Processes that start together can all be elected, until they renew their leases."""
     supervise(3)
     connections = """
         select count(*) from pg_stat_activity where datname = current_database() and application_name like %s
     """
     # Each process starts maintenance before it starts listening.
     wait_until(lambda: rows.one(connections, "pgbroker listener%") == 3, "all of them are there")
-    wait_until(lambda: rows.one(connections, "pgbroker maintenance%") >= 2, "maintenance has connected")
-    assert rows.one(connections, "pgbroker maintenance%") == 2
+    # A lease lasts 1.5 seconds here. Without this, two connections could mean that the third is about to open.
+    renewed = Worker.objects.filter(maintains_until__gt=rows.one("select now() + interval '3 seconds'"))
+    wait_until(
+        lambda: (renewed.count(), rows.one(connections, "pgbroker maintenance%")) == (2, 2),
+        "two have renewed their leases, and only two are connected",
+    )
