@@ -316,6 +316,22 @@ def test_jobs_keep_their_order_while_the_test_after_a_replicas_failure_hangs(sit
     assert logins.read_text().count("pgbroker-slot") == 1
 
 
+@pytest.mark.parametrize(("kind", "first"), [("thread", REPEATED), ("theirs", FAILED)])
+def test_a_test_login_that_gets_no_reply_does_not_outlast_the_outage(site, start, failing, send, *, kind, first):
+    start("theirs" if kind == "theirs" else "ours")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        silent.settimeout(60)
+        address = {"host": "127.0.0.1", "port": silent.getsockname()[1], "connect_timeout": 600}
+        (path := site.folder / "jobs.test.json").write_text(json.dumps(address))
+        with failing("login", "jobs"):
+            wait_for_claims([earlier := send(kind, "first", "jobs")])
+            later = send(kind, "later", "jobs")
+            login, _ = silent.accept()
+            path.unlink()
+        with login:
+            assert read_endings(site, {"first": earlier, "later": later}) == {"first": first, "later": RAN_ONCE}
+
+
 @pytest.mark.usefixtures("patient")
 def test_a_later_job_need_not_log_in_after_a_replica_has_failed(site, start, failing, send):
     start("ours")

@@ -16,6 +16,9 @@ _WAIT_SECONDS = 0.5
 #: The time between a failed test and the next.
 _RETEST_SECONDS = 1.0
 
+#: The time until the next test, for each one that hangs. A login that gets no reply can outlast its outage by minutes.
+_HANG_SECONDS = 10.0
+
 #: Returns a database's current refusal, if there is one.
 type DatabaseTest = Callable[[DatabaseRefusal], DatabaseRefusal | None]
 
@@ -28,23 +31,27 @@ class Outage:
         self._test = test
         self.is_over = False
         self._starting = threading.Lock()
-        self._thread: threading.Thread | None = None
+        self._threads: list[threading.Thread] = []
         self._wait_until = self._retest_at = 0.0
 
     def test(self) -> bool:
         """Return whether a new connection has worked since the refusal."""
         with self._starting:
             now = time.monotonic()
-            if self._thread is None or not (self._thread.is_alive() or self.is_over or now < self._retest_at):
-                self._thread, self._wait_until = _start_test(self._run), now + _WAIT_SECONDS
-        self._thread.join(max(self._wait_until - now, 0.0))
+            if not self._threads or not (self.is_over or now < self._retest_at):
+                running = [each for each in self._threads if each.is_alive()]
+                self._retest_at = now + _HANG_SECONDS * (len(running) + 1)
+                self._threads, self._wait_until = [*running, _start_test(self._run)], now + _WAIT_SECONDS
+        self._threads[-1].join(max(self._wait_until - now, 0.0))
         return self.is_over
 
     def _run(self) -> None:
         refusal = _run_test(self._test, self.refusal)
         if refusal and refusal.key == self.refusal.key:
             self.refusal = refusal.after(self.refusal)._replace(is_suspicion=False)
-        self.is_over, self._retest_at = refusal is None, time.monotonic() + _RETEST_SECONDS
+        self._retest_at = time.monotonic() + _RETEST_SECONDS
+        if refusal is None:  # An earlier test can still fail after this one.
+            self.is_over = True
 
 
 class Outages:

@@ -1,12 +1,13 @@
 """A file named after an alias replaces its connection parameters. An empty one makes the token service fail.
 
 While a file named ``<alias>.slow`` exists, logins wait. ``<alias>.slow_test`` only holds the worker's test logins.
-Each login is recorded in ``<alias>.logins``.
+``<alias>.test.json`` only replaces their parameters. Each login is recorded in ``<alias>.logins``.
 """
 
 import json
 import os
 import threading
+from contextlib import suppress
 from pathlib import Path
 
 from django.conf import settings
@@ -27,10 +28,10 @@ class DatabaseWrapper(base.DatabaseWrapper):
         wait_until(lambda: not any(each.exists() for each in holds), "logins are fast again", seconds=120)
         with (folder / f"{self.alias}.logins").open("a") as logins:
             logins.write(f"{os.getpid()} {threading.current_thread().name}\n")
-        try:
-            text = (folder / f"{self.alias}.json").read_text()
-        except FileNotFoundError:
-            text = "{}"
+        text = "{}"
+        for suffix in ["json", "test.json"] if is_test else ["json"]:
+            with suppress(FileNotFoundError):
+                text = (folder / f"{self.alias}.{suffix}").read_text()
         if not text:
             raise TokenError("503")
         return super().get_connection_params() | json.loads(text)
