@@ -74,6 +74,9 @@ class Workflows:
         depends_on = [Dependency(self._target(edge.parent), on_failure=edge.on_failure.label) for edge in edges]
         handle = None if group is None else self.handles[group]
         made, refusal = self._try(lambda: self.job_type.using(depends_on=depends_on, group=handle).enqueue())
+        if isinstance(refusal, SelfDependency | CyclicDependency):  # Maintenance may be about to break the cycle.
+            self.update_dependents()
+            made, refusal = self._try(lambda: self.job_type.using(depends_on=depends_on, group=handle).enqueue())
         is_sealed = group is not None and self.model.groups[group].sealed
         closes = group is not None and self._closes_cycle(edges, group)
         assert (refusal is not None) == (is_sealed or closes), f"{group}, {edges}: {refusal!r}\n{self.history_log}"
@@ -220,8 +223,16 @@ class Workflows:
                 aggregated = aggregate_groups(self.gateway, groups)
                 updated = process_dependency_updates(self.gateway, self.choose.choice([1, 2, 100]))
             if not (groups or updated.finished or updated.has_more or aggregated.deltas):
+                self.model.settle(self._read_satisfied_edges())
                 return
         raise AssertionError("maintenance did not become idle\n" + self.history_log)
+
+    def _read_satisfied_edges(self):
+        edges = JobDependency.objects.filter(satisfied=True)
+        return {
+            (child, ("job", parent) if parent else ("group", group))
+            for child, parent, group in edges.values_list("job_id", "depends_on_job_id", "depends_on_group_id")
+        }
 
     def compare(self) -> None:
         states = dict(Job.objects.values_list("id", "state")) | dict(ArchivedJob.objects.values_list("id", "state"))
@@ -268,6 +279,12 @@ def broker(broker_database):
 def test_random_workflows_match_model(broker, seed):
     gateway, declared = broker
     check_history(gateway, declared, seed, STEPS)
+
+
+@pytest.mark.parametrize("seed", [1110, 1291])
+def test_histories_that_depend_on_when_maintenance_runs_match_model(broker, seed):
+    gateway, declared = broker
+    check_history(gateway, declared, seed, 3 * STEPS)
 
 
 @pytest.mark.drill

@@ -10,13 +10,19 @@ type Node = tuple[str, int]
 
 @dataclass
 class ModelEdge:
-    """One dependency of a job."""
+    """One dependency of a job.
+
+    Args:
+        is_undecided: The parent's outcome would satisfy the edge, but another parent has cancelled the job. The edge
+            is only satisfied if that outcome reached the job first.
+    """
 
     parent: Node
     on_failure: OnFailure = OnFailure.CANCEL
     callback: Callback | None = None
     satisfied: bool = False
     failed: bool = False
+    is_undecided: bool = False
 
     @property
     def cancels(self) -> bool:
@@ -60,6 +66,14 @@ class Model:
         """Propagate every finished job and group to all its dependents."""
         while self._decide_groups() | self._decide_jobs():
             pass
+
+    def settle(self, satisfied: set[tuple[int, Node]]) -> None:
+        """Accept the database's result for each undecided edge."""
+        for job in self.jobs.values():
+            for edge in job.edges:
+                if edge.is_undecided:
+                    edge.satisfied, edge.is_undecided = (job.id, edge.parent) in satisfied, False
+        self.update_dependents()
 
     def counts(self, group_id: int) -> dict[str, int]:
         """Count the members by outcome. A nested group counts as one member."""
@@ -159,6 +173,7 @@ class Model:
         if job.state is not JobState.BLOCKED and not job.is_cancelled_by_parent:
             return False
         before = (job.state, [(edge.satisfied, edge.failed) for edge in job.edges])
+        waiting = [edge for edge in job.edges if not edge.satisfied]
         for edge in job.edges:
             self._decide_edge(edge, is_blocked=job.state is JobState.BLOCKED)
         if job.is_cancelled_by_parent and not any(edge.cancels for edge in job.edges):
@@ -167,10 +182,14 @@ class Model:
             job.is_cancelled_by_parent, job.state = True, JobState.CANCELLED
         elif job.state is JobState.BLOCKED and all(edge.satisfied for edge in job.edges):
             job.state = JobState.PENDING
+        if job.is_cancelled_by_parent:
+            for edge in waiting:
+                is_released = edge.on_failure is OnFailure.RELEASE and not self._may_be_met(edge)
+                edge.is_undecided |= is_released or self._is_met(edge)
         return before != (job.state, [(edge.satisfied, edge.failed) for edge in job.edges])
 
     def _decide_edge(self, edge: ModelEdge, *, is_blocked: bool) -> None:
-        if edge.satisfied:
+        if edge.satisfied or not (is_blocked or edge.cancels):
             return
         if edge.failed:
             edge.failed = not self._may_be_met(edge)

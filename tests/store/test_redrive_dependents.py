@@ -177,6 +177,22 @@ def test_restored_job_is_cancelled_again_if_other_parent_failed(gateway, flow):
     assert (flow.state(child), flow.unmet(child)) == (JobState.BLOCKED, 2)
 
 
+@pytest.mark.parametrize("is_redriven", [False, True])
+def test_restored_job_waits_for_a_releasing_parent_only_if_that_is_redriven_too(gateway, flow, *, is_redriven):
+    cancelling, releasing = flow.job(), flow.job()
+    child = flow.child(cancelling)
+    flow.edge(child, job=releasing, on_failure=OnFailure.RELEASE)
+    flow.kill(cancelling)
+    flow.kill(releasing)
+    flow.update_dependents(gateway)
+    assert flow.state(child) == JobState.CANCELLED
+
+    redrive(cancelling, *[releasing] * is_redriven)
+    flow.update_dependents(gateway)
+
+    assert (flow.state(child), flow.unmet(child)) == (JobState.BLOCKED, 1 + is_redriven)
+
+
 def test_restored_job_sees_other_parents_failure_in_same_batch(gateway, flow):
     first, second = flow.job(), flow.job()
     child = flow.child(first, second)
