@@ -9,11 +9,11 @@ import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import date, datetime, time
-from decimal import Decimal
 from functools import cached_property
 from typing import Any, Self
-from uuid import UUID
+
+from django_pgbroker.domain.celery_arguments import decode_body, load_json
+from django_pgbroker.domain.errors import InvalidPayload
 
 UNKNOWN = "…"
 
@@ -32,16 +32,6 @@ _TOKEN = re.compile(r"""('(?:\\'|[^'])*+'|"(?:\\.|[^"\\])*+")(: )?|[()\[\]{}]"""
 
 #: Celery doesn't escape a backslash, so this is either a quote in a string or the end of one.
 _UNCLEAR_QUOTE = re.compile(r"\\'[,:)\]}]")
-
-#: The values that kombu's JSON serializer marks with ``__type__``.
-_MARKED_TYPES: dict[str, Callable[[Any], object]] = {
-    "datetime": datetime.fromisoformat,
-    "date": date.fromisoformat,
-    "time": time.fromisoformat,
-    "decimal": Decimal,
-    "uuid": lambda value: UUID(value["hex"]),
-    "bytes": str.encode,
-}
 
 
 @dataclass(frozen=True)
@@ -91,9 +81,9 @@ class StoredTask:
     @cached_property
     def _parts(self) -> tuple[Any, Any, Mapping[str, Any]]:
         is_json = self.headers and not self.envelope.get("is_base64")
-        match is_json and _decode(self.body):
-            case [list() | None as args, dict() | None as kwargs, embedded]:
-                return args or [], kwargs or {}, _as_dict(embedded)
+        if is_json and isinstance(self.body, str) and len(self.body) <= _MAX_JSON_LENGTH:
+            with suppress(InvalidPayload):
+                return decode_body(self.envelope, self.body)
         return None, None, {}
 
     @cached_property
@@ -109,15 +99,8 @@ class StoredTask:
 def _decode(text: object) -> Any:
     if isinstance(text, str) and len(text) <= _MAX_JSON_LENGTH:
         with suppress(ValueError, RecursionError):
-            return json.loads(text, object_hook=_restore)
+            return load_json(text)
     return None
-
-
-def _restore(value: dict[str, Any]) -> object:
-    if value.keys() == {"__type__", "__value__"}:
-        with suppress(LookupError, TypeError, ValueError, AttributeError, ArithmeticError):
-            return _MARKED_TYPES[value["__type__"]](value["__value__"])
-    return value
 
 
 def _as_dict(value: object) -> dict[str, Any]:

@@ -30,3 +30,9 @@ waiting_jobs_cancelled = Signal()
 
 #: Passes ``using``, after ``migrate`` or a worker has created the rows of the declared queues.
 names_declared = Signal()
+
+#: Passes the name of a Celery ``task``. A receiver returns the names of its positional parameters.
+task_parameters_wanted = Signal()
+
+#: Passes the name of a ``schedule``. A receiver returns the ``Call`` of its entry in ``beat_schedule``, or ``None``.
+beat_call_wanted = Signal()

@@ -30,7 +30,13 @@ from django_pgbroker.contrib.celery.app import (
 )
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.lifecycle import names_declared, waiting_jobs_cancelled, worker_event
+from django_pgbroker.runtime.lifecycle import (
+    beat_call_wanted,
+    names_declared,
+    task_parameters_wanted,
+    waiting_jobs_cancelled,
+    worker_event,
+)
 
 TRANSPORT = f"{__name__}.transport:Transport"
 
@@ -41,7 +47,9 @@ _connect_receivers = lazy_function(f"{__name__}.receivers.connect_receivers")
 _check_celery = lazy_function(f"{__name__}.checks.check_celery")
 _check_late_entries = lazy_function(f"{__name__}.checks.check_late_entries")
 _declare_default_name = lazy_function(f"{__name__}.queues.declare_default_name")
+_find_beat_call = lazy_function(f"{__name__}.beat.find_call")
 _guard_results = lazy_function(f"{__name__}.uncommitted.guard_results")
+_list_parameters = lazy_function(f"{__name__}.parameters.list_parameters")
 _on_worker_event = lazy_function(f"{__name__}.worker_signals.send_worker_signals")
 _prepare_celery_worker = lazy_function(f"{__name__}.brokers.prepare_celery_worker")
 _protect_forks = lazy_function("django_pgbroker.runtime.db.forks.protect_forks")
@@ -57,6 +65,8 @@ def install() -> None:
     register(_check_beat, "pgbroker_beat", deploy=True)
     waiting_jobs_cancelled.connect(_on_cancelled)
     names_declared.connect(_on_names_declared)
+    task_parameters_wanted.connect(_on_parameters_wanted)
+    beat_call_wanted.connect(_on_beat_call_wanted)
     signals.beat_init.connect(_on_beat_init)
     signals.worker_init.connect(_on_worker_init)
     for app in list_all_apps():  # A chain or a chord creates its results before it publishes anything.
@@ -91,6 +101,14 @@ def _on_cancelled(jobs: list[Any], using: str, **_: Any) -> None:
 def _on_names_declared(using: str, **_: Any) -> None:
     if list_apps():
         _declare_default_name(using)
+
+
+def _on_parameters_wanted(task: str, **_: Any) -> Any:
+    return _list_parameters(task)
+
+
+def _on_beat_call_wanted(schedule: str, **_: Any) -> Any:
+    return _find_beat_call(schedule) if registry.find("pgbroker.celery_beat") else None
 
 
 def _on_beat_init(**_: Any) -> None:

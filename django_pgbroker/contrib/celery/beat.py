@@ -14,6 +14,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.contrib.celery.app import get_app
 from django_pgbroker.contrib.celery.names import make_key
 from django_pgbroker.contrib.celery.setting_names import spell
+from django_pgbroker.domain.celery_arguments import Call
 from django_pgbroker.domain.errors import InvalidSchedule, PgbrokerError
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.failures.backoff import Exponential
@@ -66,6 +67,15 @@ def send_periodic_task(entry: str) -> str | None:
         f"Celery's beat_schedule has no entry for the schedule {entry!r}. If you removed it, run "
         "`manage.py pgbroker_schedules sync` and discard this job."
     )
+
+
+def find_call(schedule_name: str) -> Call | None:
+    scheduler = Scheduler(get_app(), lazy=True)
+    for name, fields in _list_entries(scheduler.app).items():
+        if _schedule_name(name) == schedule_name:
+            entry = _make_entry(scheduler, name, fields)
+            return Call(entry.task, list(entry.args or ()), dict(entry.kwargs or {}))
+    return None
 
 
 def find_problems(app: Any) -> list[tuple[str, str]]:
