@@ -27,7 +27,7 @@ where job_type.name = 'billing.export' and job.state = %s
 """
 
 #: The releases with these features, and the version that their workers report.
-REPORTED_VERSIONS = {"0.2.0": "0.1.0", "0.3.0": "0.3.0.dev0", "0.4.0": "0.4.0.dev0", "0.5.0": "0.5.0.dev0"}
+REPORTED_VERSIONS = {"0.2.0": "0.1.0"} | {f"0.{minor}.0": f"0.{minor}.0.dev0" for minor in range(3, 7)}
 
 
 @pytest.fixture(params=releases_since("0.2.0"))

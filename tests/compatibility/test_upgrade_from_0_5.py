@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.compatibility.release import ROOT
+from tests.compatibility.release import ROOT, releases_since
 from tests.compatibility.stored_rows import assert_rows_kept, read_tables
 from tests.compatibility.test_upgrade_from_0_2 import stop
 from tests.compatibility.test_upgrade_from_0_3 import read_finished
@@ -16,11 +16,11 @@ CELERY = "celery -A mailroom.celery worker -Q celery,default -c 1 -l INFO --with
 ELECTED = "select count(*) from pgbroker.worker where maintains_until is not null and cardinality(wake_groups) > 0"
 
 
-@pytest.fixture
-def versions(shop, releases):
-    """The project in ``courier/`` on 0.5.0, and on the working tree."""
+@pytest.fixture(params=releases_since("0.5.0"))
+def versions(request, shop, releases):
+    """The project in ``courier/`` on a release with these features, and on the working tree."""
     environment = shop.keywords["environment"] | {"DJANGO_SETTINGS_MODULE": "courier.settings"}
-    return [shop(package, environment=environment) for package in (releases["0.5.0"], ROOT)]
+    return [shop(package, environment=environment) for package in (releases[request.param], ROOT)]
 
 
 @pytest.mark.parametrize("direction", ["upgrade", "rollback"])
