@@ -45,6 +45,10 @@ class Match:
         values = split_types(arguments)[0]
         return any(self._equals(found) for path in self._paths for found in _follow(values, path))
 
+    def may_be_in(self, unnamed: Any) -> bool:
+        """Return whether one of these values would match if it had the key's name."""
+        return any(self._equals(found) for path in self._paths for found in _follow(unnamed, path[1:]))
+
     def is_mentioned(self, value: Any) -> bool:
         """Return whether text, or any value in a JSON document, contains the value as a whole word."""
         if isinstance(value, dict | list):
@@ -57,6 +61,8 @@ class Match:
     def _equals(self, found: Any) -> bool:
         if found is None or isinstance(found, bool):
             return CONSTANTS[str(found).lower()] == CONSTANTS.get(self._value.lower())
+        if isinstance(found, bytes):
+            found = found.decode(errors="replace")
         text = format(Decimal(repr(found)), "f") if isinstance(found, float) else str(found)
         return text == self._value or any(_try(parse, text) == parsed for parse, parsed in self._typed)
 

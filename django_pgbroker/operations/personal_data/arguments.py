@@ -1,21 +1,30 @@
-"""Read and match job arguments for export and erasure, including encrypted ones and those in payload files."""
+"""Read and match job arguments for export and erasure, also in messages, encrypted values and payload files."""
 
 import json
 from collections.abc import Iterator
-from contextlib import contextmanager
-from functools import lru_cache
+from contextlib import contextmanager, suppress
+from functools import cache, lru_cache
 from typing import Any
 
 from django.db import Error
 
 from django_pgbroker.domain.action_report import MAX_NAMED
-from django_pgbroker.domain.errors import PgbrokerError
+from django_pgbroker.domain.celery_arguments import UNNAMED, Call
+from django_pgbroker.domain.errors import InvalidPayload, PgbrokerError
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY
 from django_pgbroker.domain.personal_data.audit import as_dict
+from django_pgbroker.domain.personal_data.messages import BEAT_KEY, find_calls, find_payload, may_be_message
 from django_pgbroker.models import Tenant
 from django_pgbroker.operations.personal_data.request import Request
+from django_pgbroker.runtime.celery_tasks import find_beat_call, find_parameters
 from django_pgbroker.runtime.encryption import decrypt_arguments, redact_arguments
 from django_pgbroker.runtime.payloads import read_payload
+
+_UNNAMED = (
+    "A Celery task has the value as a positional argument whose name is unknown. If it is this person's, select it "
+    "with --match args=VALUE, or by its task_id or message_id."
+)
+_UNREADABLE = "If it is this person's, select it by its task_id or message_id."
 
 
 class Problems:
@@ -54,24 +63,62 @@ class Problems:
 
 
 class ArgumentReader:
-    """Reads and matches stored arguments. In both methods, ``name`` identifies the row in the list of problems."""
+    """Reads and matches stored arguments. ``name`` identifies the row in the list of problems."""
 
     def __init__(self, request: Request) -> None:
         self.problems = Problems()
         self._match = request.match
         tenants = Tenant.objects.using(request.gateway.alias)
         self._tenant_name = lru_cache(4096)(lambda tenant_id: tenants.get(pk=tenant_id).name)
+        self._parameters = cache(_find_parameters)
+        self._beat_call = cache(find_beat_call)
 
     def is_match(self, name: str, stored: Any, tenant_id: int) -> bool:
         """Return whether the arguments match. Only read a file or decrypt if that could reveal a match."""
         if self._match is None or self._match.is_in(stored):
             return True
+        encrypted = as_dict(as_dict(stored).get(ENCRYPTED_KEY))
+        is_message = may_be_message({*as_dict(stored), *encrypted})
         with self.problems.catching(name):
-            if FILE_KEY in as_dict(stored) and self._match.names.isdisjoint(stored):
+            if FILE_KEY in as_dict(stored) and (is_message or self._match.names.isdisjoint(stored)):
                 stored = _load(stored)
-            if not self._match.names.isdisjoint(as_dict(as_dict(stored).get(ENCRYPTED_KEY))):
+            if (is_message and encrypted) or not self._match.names.isdisjoint(encrypted):
                 stored = decrypt_arguments(stored, self._tenant_name(tenant_id))
-        return self._match.is_in(stored)
+        return self.has_value(stored, name)
+
+    def has_value(self, arguments: Any, name: str | None = None) -> bool:
+        """Match complete arguments, and the message that they carry. With ``name``, an unclear result is a problem."""
+        match, problem = self._match, None
+        if match is None or match.is_in(arguments) or match.is_in(find_payload(arguments)):
+            return True
+        try:
+            for named in map(self._name_arguments, self._find_calls(arguments)):
+                if match.is_in(named):
+                    return True
+                if match.may_be_in(named.get(UNNAMED, [])):
+                    problem = _UNNAMED
+        except InvalidPayload as error:
+            problem = f"{error.hint} {_UNREADABLE}"
+        if name and problem:
+            self.problems.add(name, problem)
+        return False
+
+    def describe_calls(self, arguments: Any) -> list[dict[str, Any]]:
+        """Return the readable calls in a Celery message, without those that only connect others."""
+        calls = []
+        with suppress(InvalidPayload):
+            for call in find_calls(arguments):
+                if not call.task.startswith("celery."):
+                    calls.append({"task": call.task, "arguments": self._name_arguments(call)})
+        return calls
+
+    def _find_calls(self, arguments: Any) -> Iterator[Call]:
+        if as_dict(arguments).keys() == {BEAT_KEY} and (call := self._beat_call(str(arguments[BEAT_KEY]))):
+            yield call
+        yield from find_calls(arguments, with_reprs=True)
+
+    def _name_arguments(self, call: Call) -> dict[str, Any]:
+        return call.name_arguments(self._parameters(call.task) if call.args else ())
 
     def read(self, name: str, stored: Any, tenant_id: int, job_type: str | None, *, reveal: bool) -> Any:
         """Return the complete arguments, or as much of them as is readable."""
@@ -80,6 +127,14 @@ class ArgumentReader:
             if reveal:
                 return decrypt_arguments(stored, self._tenant_name(tenant_id))
         return redact_arguments(stored, job_type)
+
+
+def _find_parameters(task: str) -> tuple[str, ...]:
+    """A task module can raise anything on import. The arguments are then unnamed, which is reported if it matters."""
+    try:
+        return find_parameters(task)
+    except Exception:
+        return ()
 
 
 def _load(stored: Any) -> Any:

@@ -193,7 +193,7 @@ class Erasure:
             # An edit or a debounce may have replaced the arguments with another person's since the scan.
             for payload in rows.read(gateway, TABLES["job_payload"], (job.id for job in jobs)):
                 job_id = payload["job_id"]
-                tenant_id = selection.jobs.get(job_id)
+                tenant_id = job_id not in selection.retried_jobs and selection.jobs.get(job_id)
                 if tenant_id and not selection.reader.is_match(f"job {job_id}", payload["arguments"], tenant_id):
                     selection.drop_job(job_id)
             jobs = [job for job in jobs if job.id in selection.jobs]

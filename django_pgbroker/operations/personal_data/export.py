@@ -1,6 +1,7 @@
 """Export the data of a tenant or a person as JSON Lines, from one snapshot of each database."""
 
 import json
+import math
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
@@ -95,6 +96,20 @@ def _write(request: Request, source: CallerGateway, out: TextIO, *, reveal: bool
     return counts, selection.reader.problems
 
 
+def _as_json(value: Any) -> Any:
+    """A task can have values and keys that JSON lacks, and text that UTF-8 lacks."""
+    match value:
+        case dict():
+            return {_as_json(str(key)): _as_json(each) for key, each in value.items()}
+        case list() | tuple():
+            return list(map(_as_json, value))
+        case None | int():
+            return value
+        case float() if math.isfinite(value):
+            return value
+    return str(value).encode(errors="backslashreplace").decode()
+
+
 class _Records:
     """Iterates over the table name and the exported form of each selected row."""
 
@@ -138,7 +153,8 @@ class _Records:
     def _with_full_arguments(self, name: str, row: Record, tenant_id: int, job_type: str | None) -> Record:
         """Return a copy with the complete arguments, so that only one payload file is in memory at a time."""
         arguments = self._selection.reader.read(name, row["arguments"], tenant_id, job_type, reveal=self._reveal)
-        return row | {"arguments": arguments}
+        calls = self._selection.reader.describe_calls(arguments)
+        return row | {"arguments": arguments} | ({"calls": _as_json(calls)} if calls else {})
 
     def _restrict_entry(self, entry: Record) -> Record:
         """Return an audit entry without the parts that can be about other people's jobs."""
@@ -149,7 +165,7 @@ class _Records:
         if len(ids) > 1 and len(own) < len(ids) and not is_tenants_own:
             return entry | {"target": {"jobs": own}, "count": len(own), "reason": None, "before": None, "after": None}
         for part in list_recorded_arguments(entry):
-            if match and not own and not match.is_in(part["arguments"]):
+            if match and not own and not self._selection.reader.has_value(part["arguments"]):
                 part["arguments"] = None
             elif not self._reveal:
                 job_types = (job.job_type for job in lookup.find_jobs(self._gateway, ids).values())

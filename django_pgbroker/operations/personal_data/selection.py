@@ -9,6 +9,7 @@ from django_pgbroker.domain.actions import DELETE_SCHEDULE
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, VALUE_KEY
 from django_pgbroker.domain.personal_data.audit import COMPLIANCE_ACTIONS, as_dict, scrub_entry
 from django_pgbroker.domain.personal_data.match import Match
+from django_pgbroker.domain.personal_data.messages import BEAT_KEY, MESSAGE_KEYS
 from django_pgbroker.domain.personal_data.row_owners import Owners
 from django_pgbroker.domain.personal_data.tables import TABLES, Link, Table
 from django_pgbroker.domain.validation import read_fingerprint
@@ -17,6 +18,7 @@ from django_pgbroker.operations.personal_data.request import Request
 from django_pgbroker.runtime.schedule_secrets import list_planned_jobs
 from django_pgbroker.store.personal_data import lookup, rows
 from django_pgbroker.store.personal_data.rows import Record
+from django_pgbroker.store.progress import CURSOR
 from django_pgbroker.store.retention import find_detached_partitions
 from django_pgbroker.store.workflows.queries import count_group_members
 from django_pgbroker.store.workflows.run_groups import DELTA_BATCH
@@ -55,6 +57,8 @@ class Selection:
         self.jobs = Owners()
         #: Includes the jobs that earlier passes have deleted.
         self.known_jobs: Owners = earlier.known_jobs if earlier else Owners()
+        #: The Celery tasks that only match through the arguments of their retry.
+        self.retried_jobs: set[int] = set()
         self._gateway = request.gateway
         self._for_erasure = for_erasure
         self._ids = {name: Owners() for name in ("run_group", "schedule", "signal", "error_group", "limit_key")}
@@ -64,6 +68,7 @@ class Selection:
             self.reader.problems.add(name, _DETACHED)
         internal = self._select_jobs()
         if request.match:
+            self._select_retries()
             self._select_workflows(request.match)
         else:
             self._select_tenant_rows()
@@ -112,13 +117,24 @@ class Selection:
     def _select_jobs(self) -> list[lookup.ScannedJob]:
         """Return the internal jobs of all tenants."""
         match, internal = self.request.match, []
-        keys = {*match.names, FILE_KEY, ENCRYPTED_KEY, VALUE_KEY} if match else None
+        keys = {*match.names, *MESSAGE_KEYS, BEAT_KEY, FILE_KEY, ENCRYPTED_KEY, VALUE_KEY} if match else None
         for job in lookup.scan_jobs(self._gateway, self.request.tenant_id, keys):
             if job.is_internal:
                 internal.append(job)
             elif self.reader.is_match(f"job {job.id}", job.arguments, job.tenant_id):
                 self._add_job(job.id, job.tenant_id)
         return internal
+
+    def _select_retries(self) -> None:
+        """A task's cursor has the parts of the message that ``retry()`` changed. The envelope always changes."""
+        for step in rows.scan(self._gateway, TABLES["job_step"]):
+            job_id, cursor = step["job_id"], as_dict(step["result"])
+            if step["name"] == CURSOR and "body" in cursor and "envelope" in cursor and job_id not in self.jobs:
+                job = lookup.find_jobs(self._gateway, [job_id]).get(job_id)
+                message = {"task_id": "", "body": cursor["body"], "envelope": cursor["envelope"]}
+                if job and self.request.covers(job.tenant_id) and self.reader.has_value(message, f"job {job_id}"):
+                    self._add_job(job_id, job.tenant_id)
+                    self.retried_jobs.add(job_id)
 
     def _select_tenant_rows(self) -> None:
         # These rows can outlive a job that retention has deleted.
@@ -156,7 +172,7 @@ class Selection:
                     self._ids["schedule"].add(row["id"], row["tenant_id"])
         # This is a schedule's last entry, so erasure scrubs it after the entries that are found through it.
         for entry in self._scan("audit_entry"):
-            if entry["action"] == DELETE_SCHEDULE.name and (owner := self._owner_of_former_arguments(entry, match)):
+            if entry["action"] == DELETE_SCHEDULE.name and (owner := self._owner_of_former_arguments(entry)):
                 self._ids["schedule"].add(entry["target"]["schedule"], owner)
 
     def _select_groups(self, match: Match, members: Counter[int | None]) -> None:
@@ -231,13 +247,13 @@ class Selection:
         if owner := next(filter(None, owners), None):
             return owner
         if request.match:
-            return self._owner_of_former_arguments(entry, request.match)
+            return self._owner_of_former_arguments(entry)
         is_own = entry["tenant_id"] == request.tenant_id or as_dict(entry["after"]).get("tenant") == request.tenant
         return request.tenant_id if is_own else None
 
-    def _owner_of_former_arguments(self, entry: Record, match: Match) -> int | None:
+    def _owner_of_former_arguments(self, entry: Record) -> int | None:
         """Match the arguments that an audit entry keeps of a job or schedule that was later edited or deleted."""
-        if not any(match.is_in(part["arguments"]) for part in list_recorded_arguments(entry)):
+        if not any(self.reader.has_value(part["arguments"]) for part in list_recorded_arguments(entry)):
             return None
         jobs = lookup.find_jobs(self._gateway, as_dict(entry["target"]).get("jobs", ())).values()
         owner: int = entry["tenant_id"] or next((job.tenant_id for job in jobs), UNKNOWN_TENANT)

@@ -52,7 +52,12 @@ def scan_jobs(gateway: CallerGateway, tenant_id: int | None, keys: Iterable[str]
     while params["after"] is not None:
         with rows.using_indexes(gateway):
             [(params["after"], found)] = gateway.fetch("scan_jobs", params)
-        yield from map(ScannedJob._make, json.loads(found))
+        for job in map(ScannedJob._make, json.loads(found)):
+            if job.arguments is True:
+                for (text,) in _fetch(gateway, "read_stored_arguments", [job.id]):
+                    yield job._replace(arguments=json.loads(text or "null"))
+            else:
+                yield job
 
 
 def find_jobs(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, StoredJob]:

@@ -21,7 +21,8 @@ where oid = 'pgbroker.audit_entry'::regclass;
 -- purpose: read the next range of job IDs from both tables in one snapshot, so that a job that moves is not missed
 -- params:  after bigint, rows bigint, tenant_id bigint (null: all), keys text[] (null: no arguments), internal text[]
 -- returns: the end of the range (null: it is the last), and as JSON each job's id, tenant_id, whether its type is
---          internal, and its arguments if it is internal or they have one of the keys
+--          internal, and its arguments if it is internal or they have one of the keys. Large arguments are true instead,
+--          because a range of Celery's messages can exceed the size of one value.
 -- moves:
 -- locks:   none
 -- index:   job_pkey, job_payload_pkey, archived_job_pkey
@@ -67,9 +68,21 @@ candidate as (
     where is_internal or tenant_id = coalesce(%(tenant_id)s::bigint, tenant_id)
     offset 0
 )
-select (select id from edge), coalesce(json_agg(json_build_array(id, tenant_id, is_internal, arguments)), '[]')::text
+select (select id from edge), coalesce(json_agg(json_build_array(
+    id, tenant_id, is_internal, case when octet_length(arguments::text) > 100000 then 'true' else arguments end
+)), '[]')::text
 from candidate
 where is_internal or %(keys)s::text[] is null or arguments ?| %(keys)s::text[];
+
+
+-- name: read_stored_arguments
+-- purpose: read the arguments of live and archived jobs
+-- params:  ids bigint[]
+-- returns: the arguments as JSON
+-- moves:
+-- locks:   none
+-- index:   job_pkey, job_payload_pkey, archived_job_pkey
+select arguments::text from ({{ stored_jobs(%(ids)s::bigint[]) }}) as stored;
 
 
 -- name: find_stored_jobs
