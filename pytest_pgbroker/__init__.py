@@ -27,7 +27,9 @@ def broker_clock(db: None) -> Iterator["FrozenClock"]:
 
 @pytest.fixture(autouse=True)
 def _pgbroker_cleanup(request: pytest.FixtureRequest) -> Iterator[None]:
-    """Call ``reset_broker()`` after a transactional test, if ``flush`` hasn't, as with ``available_apps``."""
+    """Forget the last test's messages. Call ``reset_broker()`` after a transactional test, if ``flush`` hasn't."""
+    if recorded := sys.modules.get("django_pgbroker.runtime.sent_messages"):
+        recorded.forget_messages()
     if "django_pgbroker.models" not in sys.modules or "django_db_blocker" not in request.fixturenames:
         yield
         return

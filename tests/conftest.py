@@ -13,6 +13,7 @@ pytest_plugins = [
     "tests.fixtures.levels",
     "tests.fixtures.server",
     "tests.fixtures.database",
+    "tests.fixtures.deliveries",
     "tests.fixtures.schedules",
     "tests.fixtures.statistics",
     "tests.fixtures.hidden_work",

@@ -43,6 +43,7 @@ def test_staff_tenants(run_page):
         Group.objects.filter(user=user).delete()
 
 
+@pytest.mark.records_messages
 def test_outbox_test_passes(run_page):
     run_page("advanced/outbox.md")["OrderTests"]().test_message()
 

@@ -10,8 +10,9 @@ from django_pgbroker.domain.directives import Discard, Snooze
 from django_pgbroker.domain.errors import DeliveryFailed, InvalidPayload, MessageRejected
 from django_pgbroker.outbox.message import Message, has_valid_headers
 from django_pgbroker.outbox.protocols import create_sender
-from django_pgbroker.outbox.senders.base import Sender
+from django_pgbroker.outbox.senders.base import RecordingSender, Sender
 from django_pgbroker.runtime.redaction import redacting
+from django_pgbroker.runtime.sent_messages import is_recording
 from django_pgbroker.worker.handlers.chunk import ChunkJob
 
 #: Load balancers drop idle connections silently, often after a minute. Using one would cost a timeout.
@@ -73,7 +74,8 @@ class Relay:
 
     def _send(self, pending: dict[Message, ChunkJob]) -> None:
         """Send the messages, and remove each from ``pending`` when it has an outcome."""
-        sender, has_failed = self._take_idle() or self._connect(), False
+        recorder = RecordingSender(self._servers[0]) if is_recording() else None
+        sender, has_failed = recorder or self._take_idle() or self._connect(), False
         try:
             for message, error in sender.send(list(pending)):
                 job = pending.pop(message)
@@ -87,7 +89,7 @@ class Relay:
             raise
         if has_failed:
             self._abandon(sender)
-        else:
+        elif not recorder:
             self._idle.append((sender, monotonic()))
 
     def _connect(self) -> Sender:

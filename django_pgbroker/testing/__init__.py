@@ -1,5 +1,6 @@
 """Helpers for testing jobs with unittest or pytest. They use the database in the `DATABASE` setting."""
 
+from django_pgbroker.runtime.sent_messages import SentMessage, allow_deliveries, get_sent_messages
 from django_pgbroker.testing.assertions import (
     EnqueuedJob,
     aassert_enqueued,
@@ -18,12 +19,15 @@ __all__ = [
     "FakeJobContext",
     "FrozenClock",
     "JobRun",
+    "SentMessage",
     "aassert_enqueued",
     "aassert_not_enqueued",
+    "allow_deliveries",
     "arun_jobs",
     "assert_enqueued",
     "assert_not_enqueued",
     "freeze_clock",
+    "get_sent_messages",
     "reset_broker",
     "run_jobs",
 ]

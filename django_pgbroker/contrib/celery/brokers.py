@@ -17,6 +17,7 @@ from django_pgbroker.contrib.celery.uncommitted import remember_until_commit
 from django_pgbroker.domain.destinations import DIRECT, Destination
 from django_pgbroker.domain.names import DEFAULT_TENANT, find_route
 from django_pgbroker.outbox.publishing import store_message
+from django_pgbroker.runtime.sent_messages import SentMessage, is_recording, record
 from django_pgbroker.tenancy import active_scope
 
 #: With ``CELERY_RECORD``, the time when a message was sent, and the tenant that its record belongs to.
@@ -47,6 +48,9 @@ def add_origin(message: TaskMessage) -> TaskMessage:
 
 
 def send_directly(broker: Destination, message: TaskMessage) -> None:
+    if is_recording():
+        record(SentMessage(broker.name, make_payload(message)))
+        return
     properties = _copy_properties(message)
     if "expiration" in properties:  # kombu has converted it to milliseconds, and would do so again.
         properties["expiration"] = int(properties["expiration"]) / 1000
@@ -119,7 +123,7 @@ def _send(broker: Destination, body: Any, **options: Any) -> None:
 
 def forward_command(command: Mapping[str, Any]) -> None:
     """Pass a revocation on to the Celery workers of every other broker. Their replies aren't collected."""
-    if command["method"] not in _FORWARDED_COMMANDS:
+    if command["method"] not in _FORWARDED_COMMANDS or is_recording():
         return
     mailbox = get_app().control.mailbox
     body = {name: value for name, value in command.items() if name not in ("ticket", "reply_to")}

@@ -23,6 +23,7 @@ from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.redaction import Secrets, active_secrets
 from django_pgbroker.domain.states import FAILURES, JobState
+from django_pgbroker.runtime.sent_messages import is_recording
 from django_pgbroker.runtime.tracing import FLUSH_SECONDS, Identify, ScheduledRun, Sent, Tracer
 
 #: A client can send baggage of any size, and it would be stored with each job.
@@ -108,6 +109,8 @@ class SentryTracer(Tracer):
         return job
 
     def schedule(self, job: NewJob, run: ScheduledRun) -> NewJob:
+        if is_recording():  # A test's check-in would change the state of production's monitor.
+            return job
         with self._ignoring_errors():
             if any(fnmatchcase(run.schedule, pattern) for pattern in self._options.monitored_schedules):
                 [job] = _set_header([job], SENTRY_CHECK_IN_HEADER, plan_check_in(run, job.spec.tenant))

@@ -30,6 +30,7 @@ from django_pgbroker.operations.alerts.descriptions import Report
 from django_pgbroker.operations.alerts.formats import format_chat, format_email, format_subject
 from django_pgbroker.runtime.django_internals import are_tests_running
 from django_pgbroker.runtime.private_requests import call_privately
+from django_pgbroker.runtime.sent_messages import SentMessage, is_recording, record
 from django_pgbroker.tenancy import Scoped, scope_of_job
 
 #: The timeout of each network operation, and of a whole delivery, which must end before the channel's pause does.
@@ -91,7 +92,11 @@ class WebhookChannel(Channel):
 
     @sensitive_variables()
     def send(self, report: Report) -> None:
-        body = json.dumps({"text": format_chat(report)}).encode()
+        payload = {"text": format_chat(report)}
+        if is_recording():
+            record(SentMessage(f"alert {self.label}", payload))
+            return
+        body = json.dumps(payload).encode()
         headers = {"Content-Type": "application/json", "User-Agent": "django-pgbroker"}
         try:
             request = Request(self._url, body, headers)  # noqa: S310 - the scheme is validated

@@ -1,12 +1,14 @@
-"""The base classes of the senders that deliver outbox messages, and a dummy sender for tests."""
+"""The base classes of the senders that deliver outbox messages, and the two that send nothing."""
 
+import json
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from time import monotonic
 
 from django_pgbroker.domain.destinations import Destination
-from django_pgbroker.outbox.message import Message
+from django_pgbroker.outbox.message import Message, encode_body
+from django_pgbroker.runtime.sent_messages import SentMessage, record
 
 #: A message with its error, or with ``None`` if the destination confirmed it.
 type Outcome = tuple[Message, Exception | None]
@@ -55,8 +57,19 @@ class SequentialSender(Sender):
                 return
 
 
+class RecordingSender(SequentialSender):
+    """Stands in for every destination while tests run."""
+
+    def open(self) -> None:
+        pass
+
+    def send_one(self, message: Message) -> None:
+        payload = json.loads(encode_body(message.payload))
+        record(SentMessage(self.destination.name, payload, message.key, message.message_id))
+
+
 class DummySender(Sender):
-    """Confirm messages without sending them, for development and tests."""
+    """Confirm messages without sending them, for development."""
 
     def open(self) -> None:
         pass

@@ -1,0 +1,110 @@
+"""While a project's tests run, messages are recorded instead of sent."""
+
+import unittest
+
+import pytest
+from django.core.management import call_command
+from django.test import SimpleTestCase
+
+from django_pgbroker import JobState, outbox
+from django_pgbroker.runtime.sent_messages import SentMessage, record
+from django_pgbroker.testing import allow_deliveries, get_sent_messages, run_jobs
+from tests.celery_broker.conftest import app, echo
+from tests.worker.workers import quick_settings, run_until_empty
+
+__all__ = ["app", "echo", "quick_settings", "run_until_empty"]
+
+pytestmark = pytest.mark.records_messages
+
+
+def list_sent():
+    return [(each.destination, each.payload, each.key) for each in get_sent_messages()]
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"url": "amqp://127.0.0.1:1", "queue": "orders"},
+        {"url": "redis://127.0.0.1:1", "queue": "orders"},
+        {"url": "sqs://127.0.0.1:1", "queue": "orders"},
+        {"url": "kafka://127.0.0.1:1", "topic": "orders"},
+        {"url": "dummy://"},
+    ],
+)
+def test_each_test_has_only_its_own_messages(db, configure, options):
+    configure(**options)
+    handle = outbox.publish("orders", {"order_id": 7}, key=7)
+
+    run_jobs()
+
+    assert handle.status() is JobState.COMPLETED
+    assert list_sent() == [("orders", {"order_id": 7}, "7")]
+
+
+def test_djangos_runner_starts_each_test_without_messages():
+    class Tests(SimpleTestCase):
+        def test_first(self):
+            record(SentMessage("orders", 1))
+            assert len(get_sent_messages()) == 1
+
+        test_second = test_first
+
+    result = unittest.defaultTestLoader.loadTestsFromTestCase(Tests).run(unittest.TestResult())
+
+    assert (result.testsRun, result.wasSuccessful()) == (2, True)
+
+
+def test_a_webhook_is_only_called_while_deliveries_are_allowed(db, endpoint):
+    def publish(number):
+        outbox.publish("orders", number)
+        run_jobs()
+
+    publish(1)
+    with allow_deliveries():
+        publish(2)
+    publish(3)
+
+    assert endpoint.payloads == [2]
+    assert [each.payload for each in get_sent_messages()] == [1, 3]
+
+
+def test_a_worker_in_the_test_records_too(broker_database, endpoint, run_until_empty):
+    outbox.publish("orders", 1)
+
+    run_until_empty(queues=["outbox"])
+
+    assert (endpoint.payloads, list_sent()) == ([], [("orders", 1, None)])
+
+
+def test_inline_mode_records_too(broker_database, endpoint, settings):
+    settings.PGBROKER = {**settings.PGBROKER, "INLINE": True}
+
+    outbox.publish("orders", 1)
+    run_jobs()
+
+    assert (endpoint.payloads, list_sent()) == ([], [("orders", 1, None)])
+
+
+def test_an_alert_webhook_is_recorded(db, endpoint, settings):
+    settings.PGBROKER = {"ALERTS": {"enabled": True, "webhooks": [endpoint.options["url"]], "recipients": []}}
+
+    call_command("pgbroker_alerts", "test")
+
+    assert [each.destination for each in get_sent_messages()] == ["alert webhook 1"]
+
+
+def test_other_celery_brokers_get_no_task_or_revocation(app, echo, settings):
+    url = "redis://127.0.0.1:1"
+    settings.PGBROKER = {
+        "OUTBOX": {"relay": {"url": url, "celery": True}},
+        "CELERY_BROKERS": {"direct": url, "relayed": "relay"},
+    }
+
+    echo.apply_async(queue="direct").revoke()
+    echo.apply_async(queue="relayed")
+    run_jobs()
+
+    assert [(name, payload["task"]) for name, payload, _ in list_sent()] == [
+        ("direct", echo.name),
+        ("relay", echo.name),
+    ]
