@@ -10,9 +10,10 @@ from django_pgbroker import JobState, outbox
 from django_pgbroker.runtime.sent_messages import SentMessage, record
 from django_pgbroker.testing import allow_deliveries, get_sent_messages, run_jobs
 from tests.celery_broker.conftest import app, echo
-from tests.worker.workers import quick_settings, run_until_empty
+from tests.worker.handlers import gate
+from tests.worker.workers import quick_settings, run_until_empty, start
 
-__all__ = ["app", "echo", "quick_settings", "run_until_empty"]
+__all__ = ["app", "echo", "gate", "quick_settings", "run_until_empty", "start"]
 
 pytestmark = pytest.mark.records_messages
 
@@ -71,7 +72,7 @@ def test_a_webhook_is_only_called_while_deliveries_are_allowed(db, endpoint):
 def test_a_worker_in_the_test_records_too(broker_database, endpoint, run_until_empty):
     outbox.publish("orders", 1)
 
-    run_until_empty(queues=["outbox"])
+    run_until_empty("outbox")
 
     assert (endpoint.payloads, list_sent()) == ([], [("orders", 1, None)])
 

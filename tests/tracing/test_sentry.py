@@ -485,6 +485,16 @@ def test_all_attempts_of_a_run_share_a_check_in(
     assert len(attempts) == 6
 
 
+@pytest.mark.records_messages
+def test_a_projects_tests_do_not_check_in(sentry, schedules, declare, run_until_empty):
+    sentry.init(monitor_schedules=True)
+    declare("tests.step")(lambda: None)
+    add_schedule(schedules, run_group={"jobs": {"a": {"job": "tests.step"}}})
+    run_maintenance(Scheduler)
+    run_until_empty()
+    assert (len(sentry.spans("queue.process")), sentry.check_ins) == (1, [])
+
+
 @pytest.mark.parametrize("is_monitored", [False, True])
 def test_a_run_group_checks_in_once(sentry, schedules, declare, run_until_empty, is_monitored):
     if is_monitored:
