@@ -5,6 +5,7 @@ from collections.abc import Callable
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from functools import partial
+from itertools import batched
 
 import psycopg
 from django.db import connections
@@ -24,13 +25,14 @@ from django_pgbroker.maintenance.tenant_retention import (
 )
 from django_pgbroker.plugins import load_drop_hook
 from django_pgbroker.runtime.db.connections import open_gateway
-from django_pgbroker.runtime.payloads import delete_file, list_files
+from django_pgbroker.runtime.payload_files import SharedFolder
+from django_pgbroker.runtime.payloads import delete_file
 from django_pgbroker.store.database_roles import require_worker_access
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.job_locks import find_existing
 from django_pgbroker.store.job_logs import prune_logs
 from django_pgbroker.store.partitions import OldPartition
-from django_pgbroker.store.payloads import find_folder
+from django_pgbroker.store.payloads import find_used_files
 from django_pgbroker.store.personal_data.holds import lock_holds
 from django_pgbroker.store.retention import (
     JobPartition,
@@ -73,6 +75,8 @@ _WORKFLOW_PRUNERS: tuple[Callable[[Gateway, int, int, int], PruneResult], ...] =
 )
 
 _EARLIEST = datetime.min.replace(tzinfo=UTC)
+
+_FILES_IN_QUERY = 1_000
 
 
 class HistoryPruner(MaintenanceTask):
@@ -285,7 +289,7 @@ RETENTION_TASKS: tuple[type[MaintenanceTask], ...] = (
 
 
 class PayloadFilePruner(MaintenanceTask):
-    """Delete the files in ``PAYLOAD_STORAGE`` whose jobs were deleted or rolled back.
+    """Delete the files in ``PAYLOAD_STORAGE`` whose jobs were deleted or rolled back, and report the others.
 
     This needs no lock: a deleted job never comes back, and deleting a file twice is harmless.
     """
@@ -297,34 +301,35 @@ class PayloadFilePruner(MaintenanceTask):
     in_transaction = False
 
     def __init__(self) -> None:
-        self._files: list[tuple[int, str]] = []
+        self._unused: list[str] = []
         self.calls_service = get_settings().payload_storage is not None
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Check the next ``batch`` files."""
+        """Delete the next ``batch`` files. One that fails waits for the next listing."""
         if get_settings().payload_storage is None:
             return TickResult(0)
-        self._files = self._files or _list_files(gateway)
-        files = self._files[-batch:]
-        del self._files[-batch:]
-        existing = find_existing(gateway, [job_id for job_id, _ in files])
+        self._unused = self._unused or _find_unused_files(gateway)
+        count = min(batch, len(self._unused))
+        for _ in range(count):
+            delete_file(self._unused.pop())
+        return TickResult(count, has_more=bool(self._unused))
+
+
+def _find_unused_files(gateway: Gateway) -> list[str]:
+    """An own file stays as long as its job, even after an edit. Another database's job can have the same ID."""
+    folder, reported, unused = SharedFolder(gateway), [], []
+    for files in batched(folder.list_files(), _FILES_IN_QUERY):
+        existing = set(find_existing(gateway, [file.job_id for file in files]))
+        used = find_used_files(gateway, existing & {file.job_id for file in files if folder.needs_report(file)})
         # A job that row-level security hides would look deleted.
         require_worker_access(gateway, MAINTENANCE)
-        unused = [(job_id, name) for job_id, name in files if job_id not in existing]
-        for index, (_, name) in enumerate(unused):
-            try:
-                delete_file(name)
-            except Exception:
-                # Put the other files back, so that only the failed file waits for the next listing.
-                self._files += unused[index + 1 :]
-                raise
-        return TickResult(len(unused), has_more=bool(self._files))
-
-
-def _list_files(gateway: Gateway) -> list[tuple[int, str]]:
-    """Return the job ID and name of each file whose transaction has finished."""
-    folder, horizon = find_folder(gateway)
-    return [(file.job_id, file.name) for file in list_files(folder) if file.transaction < horizon]
+        for file in files:
+            if file.name in used:
+                reported.append(file.name)
+            elif not folder.is_own(file) or (file.transaction < folder.horizon and file.job_id not in existing):
+                unused.append(file.name)
+    folder.report(reported)
+    return list(filter(folder.may_delete, unused))
 
 
 class WorkflowPruner(MaintenanceTask):

@@ -5,7 +5,7 @@ import re
 import traceback
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from typing import Any, NamedTuple
+from typing import Any
 
 from django.core.files.storage import Storage, storages
 
@@ -37,8 +37,11 @@ from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.encryption import decrypt_arguments, encrypt_arguments, find_sensitive
 from django_pgbroker.runtime.redaction import redacting, remember_secrets
 
-#: The statement ``name_payload_file`` builds these names.
-FILE_NAME = re.compile(r"pgbroker/[0-9a-f]+/(?P<job>\d{1,18})-(?P<transaction>\d{1,18})-\w+\.json")
+#: The statement ``name_payload_file`` builds these names. Before 0.7.0, they had no owner and time.
+FILE_NAME = re.compile(
+    r"pgbroker/[0-9a-f]+/(?P<job>\d{1,18})-(?P<transaction>\d{1,18})-"
+    r"(?:(?P<owner>[0-9a-f]+)_(?P<time>\d{1,18})_)?\w+\.json"
+)
 
 #: The credentials in a signed URL of Azure, S3 or Google Cloud Storage.
 _URL_CREDENTIAL = re.compile(r"[?&][\w-]*(?:sig|signature|token|credential)=([^&\s'\"]+)", re.IGNORECASE)
@@ -240,23 +243,14 @@ def get_storage() -> Storage:
     return storages[alias]
 
 
-class PayloadFile(NamedTuple):
-    """A file's name, with the IDs of its job and of the transaction that stored it."""
-
-    name: str
-    job_id: int
-    transaction: int
-
-
-def list_files(folder: str) -> Iterator[PayloadFile]:
+def list_names(folder: str) -> list[str]:
     with using_storage() as storage:
         try:
             _, names = storage.listdir(folder)
         except FileNotFoundError:
             names = []
     # AzureStorage lists whole paths, which start with its location.
-    found = (FILE_NAME.fullmatch(f"{folder}/{name.rpartition('/')[2]}") for name in names)
-    return (PayloadFile(each[0], int(each["job"]), int(each["transaction"])) for each in found if each)
+    return [name.rpartition("/")[2] for name in names]
 
 
 def delete_file(name: str) -> None:

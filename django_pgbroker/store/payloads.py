@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from django_pgbroker.domain.records import ClaimedJob
-from django_pgbroker.store.arrays import array_of_texts
+from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway, Row
 from django_pgbroker.store.job_changes import edit_job
 from django_pgbroker.store.job_locks import LockedJob
@@ -25,10 +25,14 @@ def set_file(gateway: CallerGateway, job_id: int, name: str) -> None:
     gateway.execute("set_payload_file", {"id": job_id, "name": name})
 
 
-def find_folder(gateway: Gateway | CallerGateway) -> tuple[str, int]:
-    """Return this database's folder, and a transaction ID below which all transactions have finished."""
-    [(folder, horizon)] = gateway.fetch("find_payload_folder")
-    return folder, horizon
+def find_folder(gateway: Gateway | CallerGateway) -> tuple[str, str, int, int]:
+    """Return the folder, this database as an owner, the time, and an ID below which all transactions have finished."""
+    [(folder, owner, now, horizon)] = gateway.fetch("find_payload_folder")
+    return folder, owner, now, horizon
+
+
+def find_used_files(gateway: Gateway, job_ids: Iterable[int]) -> set[str]:
+    return {name for (name,) in gateway.fetch("find_payload_files", {"ids": array_of_integers(job_ids)})}
 
 
 def find_sensitive_jobs(gateway: CallerGateway, job_types: Iterable[str], after: int, batch: int) -> list[Row]:

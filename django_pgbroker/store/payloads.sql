@@ -2,25 +2,30 @@
 
 
 -- fragment: payload_folder
--- This database's folder in PAYLOAD_STORAGE. A copy made from a template or a dump has other OIDs, so it doesn't delete the
--- files of the original.
-concat(
-    'pgbroker/',
-    (select to_hex(key_salt) from pgbroker.installation where id = 1),
-    to_hex('pgbroker.installation'::regclass::oid::bigint),
-    (select to_hex(oid::bigint) from pg_database where datname = current_database())
-)
+-- The folder in PAYLOAD_STORAGE that this database shares with its copies.
+'pgbroker/' || to_hex(coalesce((select key_salt from pgbroker.installation where id = 1), 0))
+
+
+-- fragment: payload_owner
+-- Differs in every copy. A dump or a template has other OIDs, and a physical copy has another server.
+left(encode(sha256(convert_to(concat_ws(
+    ' ',
+    'pgbroker.installation'::regclass::oid,
+    (select oid from pg_database where datname = current_database()),
+    extract(epoch from pg_postmaster_start_time())
+), 'UTF8')), 'hex'), 16)
 
 
 -- name: name_payload_file
--- purpose: choose a name for the file with a job's arguments, which records the job and the current transaction
+-- purpose: choose a name for the file with a job's arguments, which records the job, the transaction and the owner
 -- params:  id bigint
 -- returns: the name
 -- moves:
 -- locks:   none
 -- index:   installation_pkey
 select {{ payload_folder }} || '/' || %(id)s::bigint || '-' || pg_current_xact_id()::text || '-'
-    || replace(gen_random_uuid()::text, '-', '') || '.json';
+    || {{ payload_owner }} || '_' || floor(extract(epoch from now()))::bigint || '_' || left(gen_random_uuid()::text, 8)
+    || '.json';
 
 
 -- name: has_payload_placeholder
@@ -50,11 +55,23 @@ where job_id = %(id)s::bigint;
 -- name: find_payload_folder
 -- purpose: find this database's folder in PAYLOAD_STORAGE, and the oldest transaction that may still commit
 -- params:
--- returns: the folder, a transaction ID
+-- returns: the folder, this database as an owner of files, the time in seconds, a transaction ID
 -- moves:
 -- locks:   none
 -- index:   installation_pkey
-select {{ payload_folder }}, pg_snapshot_xmin(pg_current_snapshot())::text::bigint;
+select
+    {{ payload_folder }}, {{ payload_owner }}, floor(extract(epoch from now()))::bigint,
+    pg_snapshot_xmin(pg_current_snapshot())::text::bigint;
+
+
+-- name: find_payload_files
+-- purpose: find the files that live and archived jobs use
+-- params:  ids bigint[]
+-- returns: the file's name
+-- moves:
+-- locks:   none
+-- index:   job_pkey, job_payload_pkey, archived_job_pkey
+select arguments ->> 'pgbroker.file' from ({{ stored_jobs(%(ids)s::bigint[]) }}) as stored where arguments ? 'pgbroker.file';
 
 
 -- name: find_sensitive_jobs

@@ -121,7 +121,8 @@ def test_a_hanging_key_function_fails_only_its_schedule(schedules, gateway, hang
 
 
 def test_undeletable_file_does_not_block_pruning_of_others(gateway, files, monkeypatch):
-    names = [storages["payloads"].save(f"{find_folder(gateway)[0]}/{n}-1-a.json", ContentFile("")) for n in range(3)]
+    folder, owner, now, _ = find_folder(gateway)
+    names = [storages["payloads"].save(f"{folder}/{n}-1-{owner}_{now}_a.json", ContentFile("")) for n in range(3)]
     task = PayloadFilePruner()
     with monkeypatch.context() as patch:
         patch.setattr(FileSystemStorage, "delete", lambda *_: None)

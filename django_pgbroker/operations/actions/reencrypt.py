@@ -4,7 +4,7 @@ import json
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from functools import partial
+from functools import cached_property, partial
 from itertools import batched
 
 from django.db import transaction
@@ -22,11 +22,12 @@ from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.enqueue.forwarded_jobs import find_real_type
 from django_pgbroker.operations.enqueue.offload import offload
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.payload_files import SharedFolder
 from django_pgbroker.runtime.payloads import delete_file, encrypt_payload, read_payload
 from django_pgbroker.runtime.schedule_secrets import encrypt_definition, redact_definition
 from django_pgbroker.store.job_changes import find_job_to_clone
 from django_pgbroker.store.job_locks import LockedJob, find_existing, lock_jobs
-from django_pgbroker.store.payloads import find_folder, find_sensitive_jobs, rewrite_arguments
+from django_pgbroker.store.payloads import find_sensitive_jobs, rewrite_arguments
 from django_pgbroker.store.retention import find_detached_partitions
 from django_pgbroker.store.schedules.definitions import change_schedule, lock_schedule
 
@@ -104,6 +105,10 @@ class Reencryption:
                 run.audit({"jobs": changed}, count=len(changed), tenant_id=tenant_id)
         self.jobs += len(changed)
 
+    @cached_property
+    def _folder(self) -> SharedFolder:
+        return SharedFolder(self._gateway)
+
     def _change_job(self, job: LockedJob) -> bool:
         gateway = self._gateway
         if (stored := find_job_to_clone(gateway, job, get_settings().default_timeout_seconds)) is None:
@@ -116,7 +121,6 @@ class Reencryption:
             self.skipped[_BUSY] += 1
             return False
         rewrite_arguments(gateway, job, offload(gateway, job.id, job.job_type, new), stored.spec.version)
-        # A file in another folder belongs to the database that this one is a copy of.
-        if (file := json.loads(stored.arguments).get(FILE_KEY)) and file.startswith(f"{find_folder(gateway)[0]}/"):
+        if (file := json.loads(stored.arguments).get(FILE_KEY)) and self._folder.may_delete(file):
             transaction.on_commit(partial(delete_file, file), using=gateway.alias)
         return True

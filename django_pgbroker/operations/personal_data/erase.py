@@ -23,7 +23,7 @@ from django_pgbroker.domain.personal_data.tables import FILES, TABLES, Link, Tab
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.actions.job_batch import JobChange
 from django_pgbroker.operations.personal_data.arguments import Problems
-from django_pgbroker.operations.personal_data.files import find_files, report_foreign_files
+from django_pgbroker.operations.personal_data.files import check_files, find_deletable_files
 from django_pgbroker.operations.personal_data.request import Request, RequestReader, find_tenant_id, require_autocommit
 from django_pgbroker.operations.personal_data.selection import UNKNOWN_TENANT, Batch, Selection
 from django_pgbroker.runtime.payloads import delete_file
@@ -97,11 +97,11 @@ class Erasure:
             return self._report
         report, selection = self._report, Selection(self._request, for_erasure=True)
         report.problems = selection.reader.problems
-        report_foreign_files(selection, report.problems)
+        check_files(selection, report.problems)
         for table in TABLES.values():
             for batch in selection.batches(table):
                 report.rows[table.name] += rows.count(self._gateway, table, self._without_held(batch))
-        for file in find_files(selection):
+        for file in find_deletable_files(selection, report.problems):
             report.rows[FILES] += not (file.job and self._is_held(file.job.tenant_id))
         return report
 
@@ -131,7 +131,7 @@ class Erasure:
             for batch in selection.batches(TABLES[table]):
                 self._commit(batch, step or partial(self._delete, [TABLES[table]]))
 
-        report_foreign_files(selection, self._report.problems)
+        used_files = check_files(selection, self._report.problems)
         # The newest jobs come first, so that cancelling a job doesn't release a selected job that depends on it.
         apply("job", partial(self._cancel_jobs, selection))
         apply("audit_entry", self._scrub_entries)
@@ -153,7 +153,7 @@ class Erasure:
             apply("error_group_member", self._delete_error_members)
             for table in _tables_linked_to(Link.TENANT):
                 apply(table.name)
-        for file in find_files(selection):
+        for file in find_deletable_files(selection, self._report.problems, used_files):
             if not file.is_in_use:
                 with selection.reader.problems.catching(file.name):
                     self._commit({file.name: file.job.tenant_id if file.job else 0}, _delete_files)

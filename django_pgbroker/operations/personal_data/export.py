@@ -27,6 +27,7 @@ from django_pgbroker.operations.personal_data.files import find_files
 from django_pgbroker.operations.personal_data.request import Request, open_for_all_tenants, require_autocommit
 from django_pgbroker.operations.personal_data.selection import Batch, Selection, list_recorded_arguments
 from django_pgbroker.runtime.encryption import redact_arguments
+from django_pgbroker.runtime.payload_files import SharedFolder
 from django_pgbroker.runtime.schedule_secrets import list_planned_jobs
 from django_pgbroker.store.errors import BrokerDatabaseError
 from django_pgbroker.store.gateway import CallerGateway
@@ -88,9 +89,10 @@ def _write(request: Request, source: CallerGateway, out: TextIO, *, reveal: bool
     """Write the rows of one database from one snapshot. Return their numbers by table, and the problems."""
     counts: Counter[str] = Counter()
     origin = {"database": request.gateway.alias} if get_settings().has_several_databases else {}
+    folder = SharedFolder(request.gateway)  # A replica would take the primary's files for those of a copy.
     with rows.snapshot(source):
         selection = Selection(replace(request, gateway=source), for_erasure=False)
-        for table, row in _Records(selection, reveal=reveal):
+        for table, row in _Records(selection, folder, reveal=reveal):
             out.write(json.dumps({"table": table, "row": row, **origin}, ensure_ascii=False) + "\n")
             counts[table] += 1
     return counts, selection.reader.problems
@@ -113,7 +115,8 @@ def _as_json(value: Any) -> Any:
 class _Records:
     """Iterates over the table name and the exported form of each selected row."""
 
-    def __init__(self, selection: Selection, *, reveal: bool) -> None:
+    def __init__(self, selection: Selection, folder: SharedFolder, *, reveal: bool) -> None:
+        self._folder = folder
         self._selection = selection
         self._gateway = selection.request.gateway
         self._reveal = reveal
@@ -124,7 +127,7 @@ class _Records:
             for batch in self._selection.batches(table) if table.is_exported else ():
                 for row in self._read(table, batch):
                     yield table.name, self._add_names(table, row)
-        for file in find_files(self._selection):
+        for file in find_files(self._selection, self._folder):
             if file.job and not file.is_in_use:
                 row = {"job_id": file.job_id, "arguments": {FILE_KEY: file.name}}
                 yield FILES, self._with_full_arguments(file.name, row, file.job.tenant_id, file.job.job_type)

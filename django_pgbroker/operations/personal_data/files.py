@@ -1,16 +1,25 @@
 """Find the files in ``PAYLOAD_STORAGE`` that an export or erasure covers."""
 
-from collections.abc import Iterator
+import json
+from collections.abc import Container, Iterator
+from contextlib import suppress
 from itertools import batched
 from typing import NamedTuple
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.errors import InvalidPayload
 from django_pgbroker.domain.payload import FILE_KEY
 from django_pgbroker.operations.personal_data.arguments import Problems
 from django_pgbroker.operations.personal_data.selection import BATCH, Selection, in_batches
-from django_pgbroker.runtime.payloads import PayloadFile, get_storage, list_files
-from django_pgbroker.store.payloads import find_folder
+from django_pgbroker.runtime.payload_files import PayloadFile, SharedFolder
+from django_pgbroker.runtime.payloads import get_storage, read_payload
 from django_pgbroker.store.personal_data.lookup import StoredJob, find_finished_transactions, find_jobs
+
+_SHARED = (
+    "A copy of this database may need the file, and a restart or a failover looks like a copy. Workers delete it "
+    "within 30 days after its last use. If there is no copy, you can delete it now."
+)
+_OUTSIDE = "The file is outside this database's folder. Delete it yourself if no other database needs it."
 
 
 class FoundFile(NamedTuple):
@@ -24,8 +33,12 @@ class FoundFile(NamedTuple):
         return self.job is not None and self.job.file == self.name
 
 
-def find_files(selection: Selection) -> Iterator[FoundFile]:
-    """Yield the selected jobs' files, matching files that an edit has superseded, and all files without a job."""
+def find_files(selection: Selection, folder: SharedFolder, used: Container[str] = ()) -> Iterator[FoundFile]:
+    """Yield the selected jobs' files, matching files that an edit has superseded, and all files without a job.
+
+    Another database can have the same job ID, so its file only counts if a job here uses it, or if it matches. ``used``
+    has the files of the selected jobs that have just been deleted.
+    """
     request, reader = selection.request, selection.reader
 
     def is_superseded_match(file: FoundFile, tenant_id: int) -> bool:
@@ -35,7 +48,7 @@ def find_files(selection: Selection) -> Iterator[FoundFile]:
     files: Iterator[PayloadFile] = iter(())
     if get_settings().payload_storage:
         with reader.problems.catching("payload files"):
-            files = list_files(find_folder(request.gateway)[0])
+            files = folder.list_files()
     for batch in batched(files, BATCH):
         # Check the transactions first, so that a job that commits in between is not mistaken for a deleted one.
         finished = find_finished_transactions(request.gateway, (file.transaction for file in batch))
@@ -43,34 +56,56 @@ def find_files(selection: Selection) -> Iterator[FoundFile]:
         for file in batch:
             job = jobs.get(file.job_id)
             found = FoundFile(file.name, file.job_id, job)
-            if file.transaction not in finished and not found.is_in_use:
+            if not (found.is_in_use or folder.is_own(file)):
+                if file.name in used or _has_value(selection, file.name):
+                    yield found._replace(job=job if job and request.covers(job.tenant_id) else None)
+            elif file.transaction not in finished and not found.is_in_use:
                 continue
-            if job is None or file.job_id in selection.jobs or is_superseded_match(found, job.tenant_id):
+            elif job is None or file.job_id in selection.jobs or is_superseded_match(found, job.tenant_id):
                 yield found
 
 
-def report_foreign_files(selection: Selection, problems: Problems) -> None:
-    """Report files that a restored or copied database shares with the original, which it must not delete."""
+def _has_value(selection: Selection, name: str) -> bool:
+    """A file doesn't name its tenant, so its encrypted arguments can't be compared. Its owner may have deleted it."""
+    if selection.request.match:
+        with selection.reader.problems.catching(name), suppress(InvalidPayload):
+            return selection.reader.has_value(json.loads(read_payload(json.dumps({FILE_KEY: name}))))
+    return False
+
+
+def find_deletable_files(selection: Selection, problems: Problems, used: Container[str] = ()) -> Iterator[FoundFile]:
+    """Like ``find_files()``, but leave the files that another database may need, and report those that match."""
+    folder = SharedFolder(selection.request.gateway)
+    for file in find_files(selection, folder, used):
+        may_delete = False
+        with selection.reader.problems.catching("payload files"):
+            may_delete = folder.may_delete(file.name)
+        if may_delete:
+            yield file
+        elif file.job_id in selection.known_jobs or _has_value(selection, file.name):
+            problems.add(file.name, _SHARED)
+
+
+def check_files(selection: Selection, problems: Problems) -> set[str]:
+    """Before the jobs are deleted, report the files that will stay. Return the names of the others."""
     gateway = selection.request.gateway
-    folder = find_folder(gateway)[0]
-    own: dict[str, int] = {}
+    folder = SharedFolder(gateway)
+    deletable: dict[str, int] = {}
     for batch in in_batches(selection.jobs):
         for job_id, job in find_jobs(gateway, batch).items():
             if job.file and not get_settings().payload_storage:
                 problems.add(f"job {job_id}", "Its arguments are in a file. Set PGBROKER['PAYLOAD_STORAGE'].")
                 selection.drop_job(job_id)
-            elif job.file and not job.file.startswith(f"{folder}/"):
-                problems.add(job.file, "The file belongs to the database that this one is a copy of. Delete it there.")
             elif job.file:
-                own[job.file] = job_id
-    if own:
-        _report_unlisted_files(selection, problems, folder, own)
-
-
-def _report_unlisted_files(selection: Selection, problems: Problems, folder: str, own: dict[str, int]) -> None:
-    """Keep a job whose file is missing from the listing, because nothing could find the file afterwards."""
+                with problems.catching("payload files"):
+                    if folder.may_delete(job.file):
+                        deletable[job.file] = job_id
+                    else:
+                        problems.add(job.file, _SHARED if folder.parse(job.file) else _OUTSIDE)
+    # Keep a job whose file is missing from the listing, because nothing could find the file afterwards.
     with problems.catching("payload files"):
-        for name in own.keys() - {file.name for file in list_files(folder)}:
+        for name in deletable.keys() - {file.name for file in folder.list_files()} if deletable else ():
             if get_storage().exists(name):
                 problems.add(name, "PAYLOAD_STORAGE does not list this file. Use a storage that supports listdir().")
-                selection.drop_job(own[name])
+                selection.drop_job(deletable[name])
+    return set(deletable)
