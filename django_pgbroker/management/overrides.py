@@ -1,7 +1,7 @@
 """Support for overriding Django's ``dumpdata``, ``loaddata``, ``flush`` and ``shell`` commands.
 
-Jobs are kept out of fixtures because their rows cannot be loaded safely: the IDs of queues and job types differ between
-databases, and ``loaddata`` would set the job sequence back to IDs that archived jobs already have.
+Jobs are kept out of fixtures because their rows cannot be loaded safely: their IDs can belong to other jobs in that
+database, and a job that has run since the dump would run again.
 """
 
 from contextlib import suppress

@@ -1,5 +1,6 @@
 """A field for a list of IDs. Django's ``ArrayField`` would require ``django.contrib.postgres`` in every project."""
 
+import json
 from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -16,3 +17,7 @@ class IdentifierList(Field):  # type: ignore[type-arg]
 
     def get_prep_value(self, value: Any) -> list[int] | None:
         return None if value is None else [int(item) for item in value]
+
+    def to_python(self, value: Any) -> Any:
+        """A fixture has the list as text."""
+        return json.loads(value) if isinstance(value, str) else value

@@ -100,10 +100,10 @@ def test_an_unreachable_replica_is_skipped(replica, shop, skipped):
 
 def test_a_failure_halfway_repeats_nothing(replica, shop, skipped, monkeypatch):
     def failing_on_replica(original, find_gateway):
-        def call(source):
+        def call(source, *more):
             if find_gateway(source).alias == "replica":
                 raise psycopg.errors.SerializationFailure("canceling statement due to conflict with recovery")
-            return original(source)
+            return original(source, *more)
 
         return call
 

@@ -113,10 +113,105 @@ def test_every_kind_of_dump_loads_and_leaves_the_jobs_alone(shop):
     def models_in(name):
         return {each["model"] for each in json.loads((shop.folder / name).read_text())}
 
-    assert not any(model.startswith("django_pgbroker") for model in models_in("plain.json"))
+    assert not {"django_pgbroker.job", "django_pgbroker.archivedjob"} & models_in("plain.json")
     assert "django_pgbroker.archivedjob" in models_in("named.json")
-    assert shown.count("pg_dump") == 5, "three dumps leave jobs out, and two loads skip them"
+    assert shown.count("1 unfinished job and 1 dead letter") == 3
+    assert shown.count("pg_restore") == 2, "two loads skip the jobs"
     assert (shop.folder / "own_command_ran").exists()
+
+
+CONFIGURATION = """
+import datetime, django
+django.setup()
+from django.core.management import call_command
+from django.db import connection
+import django_pgbroker as broker
+from django_pgbroker.models import Breaker, JobType, LegalHold, Limit, Queue, Schedule, Tenant
+from shop.jobs import add
+from shop.models import Team
+
+def start_again(*tenants):
+    with connection.cursor() as cursor:
+        cursor.execute("truncate shop_team cascade")
+        for table in "schedule legal_hold job_limit limit_job_type breaker job job_payload queue job_type".split():
+            cursor.execute(f"delete from pgbroker.{table}")
+        cursor.execute("delete from pgbroker.tenant where name <> 'default'")
+    call_command("migrate", verbosity=0)
+    for name in tenants:
+        Tenant.objects.create(name=name)
+
+def describe():
+    return [
+        list(rows) for rows in (
+            Schedule.objects.order_by("name").values_list("tenant__name", "name", "definition", "is_enabled", "owner"),
+            Schedule.objects.filter(name="acme's").values_list("next_run_at", "wake_at"),
+            Queue.objects.exclude(paused_at=None).values_list("name", "paused_by", "pause_reason", "ageing_seconds"),
+            JobType.objects.exclude(quarantined_at=None).values_list("name", "quarantine_reason"),
+            Limit.objects.values_list("name", "kind", "maximum", "per_seconds", "burst", "overridden_by"),
+            Breaker.objects.values_list("name", "state", "probes_at", "changed_by"),
+            LegalHold.objects.values_list("tenant__name", "placed_by", "reason"),
+            Team.objects.values_list("tenant__name", "partners__name"),
+        )
+    ]
+
+call_command("migrate", run_syncdb=True, verbosity=0)
+hourly = {"job": "shop.add", "arguments": {"a": 1, "b": 2}, "every": 3600}
+broker.create_schedule("acme's", hourly, actor="ada", tenant="acme")
+broker.create_schedule("off", {"job": "shop.nightly", "cron": "0 0 1 1 *"}, actor="ada", is_enabled=False)
+broker.disable_schedule("shop.nightly", actor="ada")
+broker.pause_queue("default", actor="ada", reason="Outage", until=datetime.timedelta(days=1))
+broker.set_queue("default", ageing_seconds=5, actor="ada")
+broker.quarantine_job_type("shop.add", actor="ada", reason="Crashes")
+broker.set_limit("tenant:acme", concurrency=2, weight=3, rate=5, per=60, actor="ada")
+broker.set_limit("shop.nightly", concurrency=1, actor="ada")
+call_command("pgbroker_worker", "--until-empty", "--no-maintenance", "--queues", "other")
+broker.open_breaker("type:shop.nightly", actor="ada")
+call_command("pgbroker_holds", "place", "acme", "--reason", "Case 7")
+acme = Tenant.objects.get(name="acme")
+Team.objects.create(tenant=acme).partners.add(acme)
+expected = describe()
+assert all(expected), expected
+
+for name, *arguments in [["plain.json"], ["natural.xml", "--natural-foreign", "--natural-primary"], ["lines.jsonl"]]:
+    call_command("dumpdata", *arguments, output=name, format=name.split(".")[1], exclude=["auth", "contenttypes"])
+    start_again("globex")
+    call_command("loaddata", name)
+    assert describe() == expected, (name, describe(), expected)
+    call_command("flush", interactive=False)
+    call_command("loaddata", name)
+    assert describe() == expected, (name, describe(), expected)
+
+call_command("dumpdata", "django_pgbroker.Schedule", output="schedules.json")
+start_again()
+call_command("loaddata", "schedules.json", exclude=["django_pgbroker"])
+assert Schedule.objects.count() == 1
+call_command("loaddata", "schedules.json")
+assert describe()[0] == expected[0]
+broker.run_schedule_now("acme's", actor="ada")
+"""
+
+NIGHTLY = """
+from django_pgbroker import CircuitBreaker, cron
+
+@job("shop.nightly", schedule=cron("0 0 1 1 *"), breaker=CircuitBreaker())
+def nightly():
+    pass
+"""
+
+MODELS = """
+from django.db import models
+
+class Team(models.Model):
+    tenant = models.ForeignKey("django_pgbroker.Tenant", models.CASCADE, db_constraint=False)
+    partners = models.ManyToManyField("django_pgbroker.Tenant", related_name="+", db_constraint=False)
+"""
+
+
+def test_a_dump_restores_what_operators_have_configured(shop):
+    (shop.folder / "shop/jobs.py").write_text(JOBS + NIGHTLY)
+    (shop.folder / "shop/models.py").write_text(MODELS)
+
+    shop.run("-c", CONFIGURATION)
 
 
 def test_serialized_rollback_works_in_cloned_test_databases(shop):

@@ -72,13 +72,15 @@ def test_the_overridden_methods_exist(base, name, parameters):
 
 @pytest.mark.django_db
 def test_loaddata_saves_each_row_with_save_obj(tmp_path):
-    (fixture := tmp_path / "rows.json").write_text('[{"model": "django_pgbroker.queue", "fields": {"name": "loaded"}}]')
+    (fixture := tmp_path / "rows.json").write_text(
+        '[{"model": "django_pgbroker.queue", "pk": 987654, "fields": {"name": "loaded"}}]'
+    )
     command = load_command_class("django_pgbroker", "loaddata")
 
     call_command(command, fixture, verbosity=0)
 
     assert isinstance(command, loaddata.Command)
-    assert not Queue.objects.filter(name="loaded").exists()
+    assert Queue.objects.get(name="loaded").pk != 987654, "load_label() stores it by its name"
 
 
 def test_a_manager_has_the_instance_in_its_hints():

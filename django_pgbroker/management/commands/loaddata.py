@@ -1,18 +1,37 @@
-"""``manage.py loaddata``, which skips rows of the job tables. See ``management.overrides``."""
+"""``manage.py loaddata``, which restores this app's configuration but no jobs. See ``management.overrides``."""
 
 from functools import cached_property
 from typing import Any
 
+from django.core.management import CommandError
 from django.core.serializers.base import DeserializedObject
 
+from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.management.fixture_ids import FixtureIds
 from django_pgbroker.management.overrides import APP_LABEL, find_overridden_command
+from django_pgbroker.operations.setup.fixtures import (
+    CONFIGURATION_MODELS,
+    NAME_MODELS,
+    ConfigurationLoader,
+    has_tables,
+    is_configured,
+)
 
 
 class Command(find_overridden_command("loaddata")):  # type: ignore[misc]
-    """Load the rest of a fixture that contains rows of this app."""
+    """Match this app's rows by name, because their IDs differ between databases."""
 
-    _has_warned = False
+    @cached_property
+    def _warnings(self) -> set[str]:
+        return set()
+
+    @cached_property
+    def _has_tables(self) -> bool:
+        return has_tables(self.using)
+
+    @cached_property
+    def _loader(self) -> ConfigurationLoader:
+        return ConfigurationLoader(self.using, self._warn)
 
     @cached_property
     def _ids(self) -> FixtureIds:
@@ -31,15 +50,63 @@ class Command(find_overridden_command("loaddata")):  # type: ignore[misc]
             )
         return output
 
+    def load_label(self, fixture_label: str) -> None:
+        """Store this app's rows last, because they refer to each other in any order."""
+        self._rows: list[Any] = []
+        self._referrers: list[Any] = []
+        super().load_label(fixture_label)
+        if self._rows:
+            try:
+                self._loader.load(self._rows)
+            except PgbrokerError as error:
+                raise CommandError(f"Problem installing fixture {fixture_label!r}: {error}") from error
+        for row in self._referrers if self._loader.stored else ():
+            self._update_references(row)
+
     def save_obj(self, obj: DeserializedObject) -> Any:
-        """Save an object of any other app, and return whether it was saved."""
-        if obj.object._meta.app_label != APP_LABEL:
+        """Save an object, or keep it for later, and return whether it is loaded."""
+        row, meta = obj.object, obj.object._meta
+        if meta.app_label != APP_LABEL:
             self._ids.add(obj)
-            return super().save_obj(obj)
-        if self.verbosity and not self._has_warned:
-            self._has_warned = True
-            self.stderr.write(
-                "Skipping the rows of django_pgbroker. To copy jobs and schedules, use pg_dump and pg_restore.",
-                self.style.WARNING,
-            )
+            is_saved = super().save_obj(obj)
+            if is_saved and _list_references(row):
+                self._referrers.append(row)
+            return is_saved
+        if meta.app_config in self.excluded_apps or type(row) in self.excluded_models:
+            return False
+        if type(row) not in CONFIGURATION_MODELS:
+            self._warn("Skipping the jobs and history of django_pgbroker. To copy them, use pg_dump and pg_restore.")
+        elif self._has_tables:
+            self._rows.append(row)
+            return True
+        elif is_configured(row):
+            self._warn(f"Skipping the schedules and settings of django_pgbroker: {self.using!r} stores no jobs.")
         return False
+
+    def _update_references(self, row: Any) -> None:
+        """Point a project's row at the IDs that its tenants, queues and job types have in this database."""
+
+        def find_id(field: Any, dumped_id: Any) -> Any:
+            return getattr(self._loader.stored.get((field.related_model, dumped_id)), "pk", dumped_id)
+
+        for field in _list_references(row):
+            if not field.many_to_many:
+                rows = type(row)._base_manager.using(self.using).filter(pk=row.pk)
+                rows.update(**{field.attname: find_id(field, getattr(row, field.attname))})
+            elif field.remote_field.through._meta.auto_created:
+                links = field.remote_field.through._base_manager.using(self.using)
+                own, other = f"{field.m2m_field_name()}_id", f"{field.m2m_reverse_field_name()}_id"
+                dumped = list(links.filter(**{own: row.pk}).values_list(other, flat=True))
+                links.filter(**{own: row.pk}).delete()
+                links.bulk_create(links.model(**{own: row.pk, other: find_id(field, each)}) for each in dumped)
+
+    def _warn(self, message: str) -> None:
+        if message not in self._warnings:
+            self._warnings.add(message)
+            self.stderr.write(message, self.style.WARNING)
+
+
+def _list_references(row: Any) -> list[Any]:
+    return [
+        each for each in (*row._meta.local_fields, *row._meta.local_many_to_many) if each.related_model in NAME_MODELS
+    ]
