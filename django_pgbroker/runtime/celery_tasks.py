@@ -1,14 +1,18 @@
 """Ask the project's Celery app what a stored task doesn't say. Without the app, nothing is known."""
 
+from typing import Any
+
 from django_pgbroker.domain.celery_arguments import Call
 from django_pgbroker.runtime.lifecycle import beat_call_wanted, task_parameters_wanted
 
 
 def find_parameters(task: str) -> tuple[str, ...]:
     """Return the names of a task's positional parameters. This imports the task modules."""
-    return next((names for _, names in task_parameters_wanted.send(None, task=task)), ())
+    replies: list[Any] = task_parameters_wanted.send(None, task=task)
+    return next((names for _, names in replies), ())
 
 
 def find_beat_call(schedule: str) -> Call | None:
     """Return the call that a schedule of ``beat_schedule`` sends. Its arguments are only in the code."""
-    return next((call for _, call in beat_call_wanted.send(None, schedule=schedule)), None)
+    replies: list[Any] = beat_call_wanted.send(None, schedule=schedule)
+    return next((call for _, call in replies), None)
