@@ -2,7 +2,8 @@
 
 
 -- fragment: payload_folder
--- The folder in PAYLOAD_STORAGE that this database shares with its copies.
+-- The folder in PAYLOAD_STORAGE that this database shares with its copies. Times there are real ones: with
+-- pgbroker.clock(), a test that moves the clock on a copy would take the original's files for expired.
 'pgbroker/' || to_hex(coalesce((select key_salt from pgbroker.installation where id = 1), 0))
 
 
@@ -24,8 +25,8 @@ left(encode(sha256(convert_to(concat_ws(
 -- locks:   none
 -- index:   installation_pkey
 select {{ payload_folder }} || '/' || %(id)s::bigint || '-' || pg_current_xact_id()::text || '-'
-    || {{ payload_owner }} || '_' || floor(extract(epoch from now()))::bigint || '_' || left(gen_random_uuid()::text, 8)
-    || '.json';
+    || {{ payload_owner }} || '_' || floor(extract(epoch from clock_timestamp()))::bigint || '_'
+    || replace(gen_random_uuid()::text, '-', '') || '.json';
 
 
 -- name: has_payload_placeholder
@@ -60,7 +61,7 @@ where job_id = %(id)s::bigint;
 -- locks:   none
 -- index:   installation_pkey
 select
-    {{ payload_folder }}, {{ payload_owner }}, floor(extract(epoch from now()))::bigint,
+    {{ payload_folder }}, {{ payload_owner }}, floor(extract(epoch from clock_timestamp()))::bigint,
     pg_snapshot_xmin(pg_current_snapshot())::text::bigint;
 
 
