@@ -144,6 +144,7 @@ if TYPE_CHECKING:
     from django_pgbroker.tenancy import all_tenants, current_tenant, tenant
     from django_pgbroker.worker.handlers.chunk import ChunkJob
     from django_pgbroker.worker.handlers.context import JobContext, current_job
+    from django_pgbroker.worker.handlers.log_capture import JobLogHandler
 
 #: The same names as above, by module.
 _LAZY = {
@@ -219,6 +220,7 @@ _LAZY = {
     "django_pgbroker.tenancy": ["all_tenants", "current_tenant", "tenant"],
     "django_pgbroker.worker.handlers.chunk": ["ChunkJob"],
     "django_pgbroker.worker.handlers.context": ["JobContext", "current_job"],
+    "django_pgbroker.worker.handlers.log_capture": ["JobLogHandler"],
 }
 
 if not TYPE_CHECKING:
@@ -279,6 +281,7 @@ __all__ = [
     "JobFilter",
     "JobFinished",
     "JobHandle",
+    "JobLogHandler",
     "JobNotFinished",
     "JobNotFound",
     "JobOccurrence",

@@ -23,7 +23,7 @@ from django_pgbroker.domain.failures.retry_by_error import walk_error_policies
 from django_pgbroker.domain.names import is_built_in
 from django_pgbroker.domain.options import NO_OPTIONS
 from django_pgbroker.domain.pooler_options import find_session_options
-from django_pgbroker.domain.sensitive import looks_like_credential
+from django_pgbroker.domain.sensitive import is_credential_parameter
 from django_pgbroker.plugins import import_middleware, load_drop_hook, load_function
 from django_pgbroker.registry import declares_schedules, registry
 from django_pgbroker.runtime.discovery import find_undiscovered
@@ -170,14 +170,13 @@ def check_inline(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Chec
 def _find_credentials(level: type[Error | CheckWarning], check_id: str) -> list[CheckMessage]:
     return [
         level(
-            f"Argument {each.name!r} of job type {job_type.name!r} looks like a credential but is not encrypted.",
+            f"Argument {each.name!r} of job type {job_type.name!r} looks like a credential but is stored unencrypted.",
             hint=f"Add sensitive=[{each.name!r}] to the job type, or pass a reference to the secret.",
             id=check_id,
         )
         for job_type in registry.all()
         for each in job_type.signature.parameters
-        if each.name not in job_type.sensitive
-        and looks_like_credential(each.name, bool if isinstance(each.default, bool) else each.annotation)
+        if each.name not in job_type.sensitive and is_credential_parameter(each)
     ]
 
 

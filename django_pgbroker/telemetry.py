@@ -16,8 +16,11 @@ from django_pgbroker.domain.failures.tracebacks import (
 )
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.text import abridge, bounded_str, make_printable
+from django_pgbroker.lazy import lazy_function
 
 _MAX_MESSAGE_LENGTH = 4_000
+
+make_stand_in = lazy_function("django_pgbroker.domain.failures.stand_ins.make_stand_in")
 
 #: Events that were released under another name. ``record.event`` keeps that name, and the message ends with it.
 RELEASED_NAMES = {
@@ -122,8 +125,17 @@ def end_error_loop(record: logging.LogRecord) -> bool:
     return logging.getLogger(record.name).isEnabledFor(logging.WARNING)
 
 
+def _drop_variables(record: logging.LogRecord) -> bool:
+    """The frames of an error that isn't about one job can have the hidden arguments of any job."""
+    if record.exc_info and (error := record.exc_info[1]) is not None and "job" not in getattr(record, "fields", ()):
+        stand_in = make_stand_in(error, Exception)
+        record.exc_info = (type(stand_in), stand_in, stand_in.__traceback__)
+    return True
+
+
 logger = get_logger("django_pgbroker")
 logger.addFilter(end_error_loop)
+logger.addFilter(_drop_variables)
 
 
 def find_handlers(found: logging.Logger, skip: type | tuple[()] = logging.NullHandler) -> list[logging.Handler]:

@@ -57,7 +57,7 @@ def test_messages_and_fields_are_escaped_for_every_handler(caplog):
 def test_a_traceback_is_escaped_and_error_trackers_still_get_the_exception(make, caplog):
     error = make()
 
-    telemetry.error("job.dead", "Failed.", exc_info=error)
+    telemetry.error("job.dead", "Failed.", exc_info=error, job=7)
 
     output = logging.Formatter().format(caplog.records[0])
     assert_is_only_text(output)
@@ -92,7 +92,7 @@ def test_an_oversized_exception_makes_a_short_entry_in_any_format(name, caplog):
     error = OVERSIZED[name]()
 
     with bounded(memory=10_000_000):
-        telemetry.error("job.dead", "Failed.", exc_info=error)
+        telemetry.error("job.dead", "Failed.", exc_info=error, job=7)
 
     [record] = caplog.records
     for output in (logging.Formatter().format(record), logging.Formatter().formatException(record.exc_info)):

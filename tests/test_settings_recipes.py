@@ -95,7 +95,7 @@ def test_every_recipe_works(settings, configure_logging, capsys):
             configure_logging(names["LOGGING"])
             telemetry.info("worker.started", "Worker started.")
             printed = capsys.readouterr().err
-            has_handlers = "handlers" in names["LOGGING"]
+            has_handlers = "StreamHandler" in str(names["LOGGING"])
             assert ("worker.started" in printed, "Logging error" in printed) == (has_handlers, False), page
 
 

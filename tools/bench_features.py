@@ -26,7 +26,7 @@ django.setup()
 from django.tasks import task  # noqa: E402
 from django.test import override_settings  # noqa: E402
 
-from django_pgbroker import JobContext, job  # noqa: E402
+from django_pgbroker import JobContext, JobLogHandler, job  # noqa: E402
 from django_pgbroker.backend.results import write_header  # noqa: E402
 from django_pgbroker.bench.baselines import seconds_of_drain  # noqa: E402
 from django_pgbroker.bench.drain import drain_with_workers  # noqa: E402
@@ -61,6 +61,7 @@ def typed_job(order_id: UUID, amount: Decimal) -> None:
 
 quiet_logger, verbose_logger = logging.getLogger("features.quiet"), logging.getLogger("features.verbose")
 verbose_logger.setLevel(logging.INFO)
+verbose_logger.addHandler(JobLogHandler())
 
 
 def log_five_lines(logger: logging.Logger | logging.LoggerAdapter[logging.Logger], recipient: str) -> None:

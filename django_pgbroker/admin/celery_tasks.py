@@ -10,9 +10,10 @@ from django.utils.translation import ngettext
 from django_pgbroker.admin.display import shorten
 from django_pgbroker.domain.attempt_results import WORKER_LOST
 from django_pgbroker.domain.celery_calls import StoredTask
+from django_pgbroker.domain.celery_credentials import hide_reprs
 from django_pgbroker.domain.internal_headers import CELERY_HEADER
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY
-from django_pgbroker.domain.redaction import REDACTED
+from django_pgbroker.domain.sensitive import list_sensitive
 from django_pgbroker.domain.states import FINISHED_STATES, JobState
 from django_pgbroker.domain.text import make_printable
 from django_pgbroker.models import DeadLetter
@@ -21,6 +22,8 @@ from django_pgbroker.operations.queries.job_detail import JobDetail
 from django_pgbroker.presenters.jobs import JobSection, TaskView
 from django_pgbroker.presenters.text import describe_attempts, format_count, pretty_json
 from django_pgbroker.presenters.values import Field, Section, Styled, optional
+from django_pgbroker.runtime.encryption import find_sensitive
+from django_pgbroker.runtime.hidden_arguments import find_parameters
 
 _PREVIEW_LENGTH = 300
 _STEP_LENGTH = 1_000
@@ -51,6 +54,8 @@ def read_listed_task(job: Any) -> StoredTask | None:
 
 
 def preview_call(job: Any, task: StoredTask) -> str:
+    reprs = hide_reprs(str(task.headers.get("task")), task.headers, find_parameters)
+    task = StoredTask({**task.envelope, "headers": {**task.headers, **reprs}})
     return make_printable(shorten(task.write_call(job.job_type.name), _PREVIEW_LENGTH))
 
 
@@ -84,7 +89,8 @@ def view_task(detail: JobDetail) -> TaskView | None:
         return None
     stored = arguments if isinstance(arguments := detail.arguments, dict) else {}
     # The envelope repeats the arguments of a sensitive body.
-    task = StoredTask.read(None if REDACTED in stored.values() else stored.get("envelope"), stored.get("body"))
+    is_sensitive = list_sensitive(detail.payload_row.arguments, find_sensitive(detail.job.job_type.name))
+    task = StoredTask.read(None if is_sensitive else stored.get("envelope"), stored.get("body"))
     call = make_printable(task.write_call(detail.job.job_type.name))
     retry = _read_retry(detail, stored) if task.is_body_public else None
     retry_call = retry and make_printable(retry.write_call(detail.job.job_type.name))

@@ -19,10 +19,9 @@ from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, ENQUEUE_JOB, REVEAL_JOB
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.payload import FILE_KEY
-from django_pgbroker.domain.sensitive import list_sensitive
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job
 from django_pgbroker.presenters.values import Section
-from django_pgbroker.runtime.encryption import find_sensitive
+from django_pgbroker.runtime.encryption import redact_arguments
 
 _RUNNING_REFRESH_SECONDS = 2
 _WAITING_REFRESH_SECONDS = 5
@@ -78,7 +77,7 @@ def with_enqueue[S: type[ActionAdmin]](model_admin: S) -> S:
 
 
 def with_argument_buttons[S: type[ActionAdmin]](model_admin: S) -> S:
-    """Add the buttons that edit a job's arguments, clone it and reveal its sensitive arguments."""
+    """Add the buttons that edit a job's arguments, clone it and reveal its hidden arguments."""
     for action, is_offered in ((EDIT_JOB, None), (CLONE_JOB, None), (REVEAL_JOB, _is_reveal_offered)):
         add_button(model_admin, action, _call_view, is_for_one=True, is_offered=is_offered)
     return model_admin
@@ -89,9 +88,8 @@ def _is_reveal_offered(model_admin: ActionAdmin, request: HttpRequest, job: Any)
 
     if job is None or not isinstance(stored := getattr(find_payload(job), "arguments", None), dict):
         return False
-    declared = find_sensitive(job.job_type.name)
-    has_secrets = list_sensitive(stored, declared) or (declared and FILE_KEY in stored)
-    return bool(has_secrets) and model_admin.is_permitted(request, REVEAL_JOB, job)
+    has_secrets = FILE_KEY in stored or redact_arguments(stored, job.job_type.name) != stored
+    return has_secrets and model_admin.is_permitted(request, REVEAL_JOB, job)
 
 
 def _call_view(model_admin: ActionAdmin, request: HttpRequest, action: Action, *args: int) -> HttpResponse:

@@ -16,7 +16,7 @@ from django_pgbroker.domain.text import make_lines_printable
 from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
 from django_pgbroker.operations.queries.job_detail import SHOWN_ROWS, JobDetail, read_job_detail
 from django_pgbroker.operations.queries.job_logs import read_latest_records
-from django_pgbroker.presenters.job_logs import Marker, explain_empty_log, explain_missing_info, with_markers
+from django_pgbroker.presenters.job_logs import Marker, explain_empty_log, with_markers
 from django_pgbroker.presenters.jobs import JobSection, job_sections
 from django_pgbroker.presenters.timeline import list_events
 from django_pgbroker.presenters.values import Section
@@ -58,14 +58,14 @@ def _draw_log(detail: JobDetail) -> Section:
     size = sum(len(each.message) for each in records)
     while size > _LOG_CHARACTERS:
         size -= len(records.pop(0).message)
-    remark = explain_missing_info(job.job_type.name)
     if not records:
-        remark = f"{explain_empty_log()} {remark}".strip()
-        return JobSection(_("Log"), remark=remark, permission="view_execution", layout="log")
+        return JobSection(_("Log"), remark=explain_empty_log(), permission="view_execution", layout="log")
+    remark, secrets = "", detail.secrets
+    for record in records:  # An earlier release may have stored it.
+        record.message = secrets.redact(record.message)
     lines = [{"marker": each.text} if isinstance(each, Marker) else _log_line(each) for each in with_markers(records)]
     if len(records) == MAX_RECORDS or size > _LOG_CHARACTERS / 2:
-        more = _("Run “manage.py pgbroker_jobs logs %(id)s” to see all stored records.") % {"id": job.pk}
-        remark = f"{more} {remark}".strip()
+        remark = _("Run “manage.py pgbroker_jobs logs %(id)s” to see all stored records.") % {"id": job.pk}
     drawing = render_to_string("django_pgbroker/admin/job_log.html", {"lines": lines})
     return JobSection(_("Log"), drawing=drawing, remark=remark, permission="view_execution", layout="log")
 

@@ -1,4 +1,4 @@
-"""The views that enqueue, clone and edit a job and reveal its sensitive arguments."""
+"""The views that enqueue, clone and edit a job and reveal its hidden arguments."""
 
 import json
 from collections.abc import Callable
@@ -34,6 +34,7 @@ from django_pgbroker.operations.enqueue.manual import can_enqueue_manually, enqu
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.presenters.text import job_label, pretty_json
 from django_pgbroker.registry import JobType, registry
+from django_pgbroker.runtime.hidden_arguments import find_secrets_in
 from django_pgbroker.runtime.payloads import has_secrets, load_arguments, load_for_editing
 
 TEMPLATE = "django_pgbroker/admin/arguments.html"
@@ -139,7 +140,8 @@ def _arguments_view(  # noqa: PLR0917
         arguments = job_type.types.restore(redact_stored(stored, job_type.sensitive), lenient=True)
         if CONFIRMED not in request.POST:
             notice = _("The arguments could not be loaded, so the form shows them as they are stored. %(error)s")
-            model_admin.message_user(request, notice % {"error": f"{type(error).__name__}: {error}"}, messages.WARNING)
+            problem = find_secrets_in(stored, job_type.sensitive).redact(f"{type(error).__name__}: {error}")
+            model_admin.message_user(request, notice % {"error": problem}, messages.WARNING)
     fields = list_fields(job_type, arguments)
     heading = _("Edit the arguments of %(target)s") if action is EDIT_JOB else _("Clone %(target)s")
     title = heading % {"target": model_admin.describe_row(job)}
@@ -230,7 +232,7 @@ def _reveal(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpResp
             form.add_error(None, str(error))
         else:
             context |= {"form": None, "revealed": pretty_json(values)}
-    title = _("Sensitive arguments of %(target)s") % {"target": model_admin.describe_row(job)}
+    title = _("Hidden arguments of %(target)s") % {"target": model_admin.describe_row(job)}
     return render_page(model_admin, request, title, context, "django_pgbroker/admin/reveal.html")
 
 

@@ -34,6 +34,7 @@ from django_pgbroker.backend.results import (
 )
 from django_pgbroker.backend.task import Declaration, find_declaration
 from django_pgbroker.domain.errors import JobFailed
+from django_pgbroker.domain.failures.stand_ins import without_variables
 from django_pgbroker.domain.records import ErrorRecord
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.stops import JobStopped, StopKind
@@ -41,6 +42,8 @@ from django_pgbroker.lazy import lazy_function
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.queries.job_history import derive_history
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.hidden_arguments import find_secrets
+from django_pgbroker.runtime.redaction import redact_log_records, redacting
 from django_pgbroker.signals import job_dead
 from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.executor import take_value
@@ -177,6 +180,9 @@ def report_failure(
     state = JobState.DEAD if signal is job_dead else JobState.CANCELLED
     try:
         raise JobFailed(job_id, state.label, *((error.error_class, error.message) if error else (None, reason)))
-    except JobFailed:  # Receivers, including Django's own, read sys.exc_info().
-        with telemetry.reporting_error(job.correlation_id):
+    except JobFailed as failed:  # Receivers, including Django's own, read sys.exc_info().
+        failed.__traceback__ = without_variables(failed.__traceback__)
+        redact_log_records()
+        secrets = find_secrets(job.arguments, registry.get(job_type).sensitive)
+        with telemetry.reporting_error(job.correlation_id), redacting(secrets):
             send_signal("task_finished", result)

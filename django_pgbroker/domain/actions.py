@@ -133,7 +133,7 @@ CLONE_JOB = Action(
 REVEAL_JOB = Action(
     "job.reveal", _("Reveal arguments"), _("revealed"), "reveal_job", Role.ADMIN,
     function=f"{_OPERATIONS}.actions.reveal.reveal_job", needs_reason=True,
-    help="Print a job's sensitive arguments, and record that in the audit log.", examples="4711 --reason 'ticket 812'",
+    help="Print a job's hidden arguments, and record that in the audit log.", examples="4711 --reason 'ticket 812'",
 )
 #: The audit name for ``pgbroker_reencrypt``.
 REENCRYPT_JOB = Action("job.reencrypt", _("Re-encrypt"), _("re-encrypted"), "edit_job", Role.ADMIN)

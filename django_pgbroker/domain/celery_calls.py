@@ -91,8 +91,8 @@ class StoredTask:
         """The positional and the keyword arguments, each only if its repr hides nothing."""
         args, kwargs, _ = self._parts
         return (
-            args if _is_default_repr(self._reprs["argsrepr"], args) else None,
-            kwargs if _is_default_repr(self._reprs["kwargsrepr"], kwargs) else None,
+            args if is_default_repr(self._reprs["argsrepr"], args) else None,
+            kwargs if is_default_repr(self._reprs["kwargsrepr"], kwargs) else None,
         )
 
 
@@ -107,11 +107,11 @@ def _as_dict(value: object) -> dict[str, Any]:
     return value if isinstance(value, dict) else {}
 
 
-def _is_default_repr(text: object, value: object) -> bool:
+def is_default_repr(text: object, value: object) -> bool:
     if not isinstance(text, str):
         return text is None
     given = _without_tuples(text)
-    default = _without_tuples(_write_value(value, _quote_like_celery, _REPR_LEVELS, "..."))
+    default = _without_tuples(write_default_repr(value))
     if given == default:
         return True
     cut = _CUT_END.search(given, _CUT_POSITIONS.start)
@@ -119,6 +119,10 @@ def _is_default_repr(text: object, value: object) -> bool:
         return False
     # Celery would not have cut a string that ends within its limit.
     return len(default) > _REPR_LENGTH and not re.search(r"(?<!\\)'", default[cut.start() : _REPR_LENGTH])
+
+
+def write_default_repr(value: object) -> str:
+    return _write_value(value, _quote_like_celery, _REPR_LEVELS, "...")
 
 
 def _without_tuples(text: str) -> str:

@@ -6,6 +6,8 @@ from contextlib import suppress
 from typing import NamedTuple
 from uuid import UUID
 
+from django_pgbroker.domain.credentials import is_credential_name
+
 _TERM = re.compile(
     r"""
     (?:
@@ -51,7 +53,9 @@ class Term(NamedTuple):
         if not self.key and self.value:
             tests.append(f'@ like_regex {_quote(self.value)} flag "iq"')
         test = " || ".join(tests)
-        return " || ".join(f"exists({path} ? ({test}))" for path in (_paths(self.key) if self.key else ["$.**"]))
+        if not self.key:
+            return f"exists($.** ? ({test}))"
+        return " || ".join(f"exists({_write_path(path)} ? ({test}))" for path in argument_paths(self.key))
 
 
 def parse_search(text: str) -> list[Term]:
@@ -73,8 +77,10 @@ def argument_paths(key: str) -> list[tuple[str, ...]]:
     return list(dict.fromkeys([(first, *rest), (alias, *rest), (key,)]))
 
 
-def _paths(key: str) -> list[str]:
-    return [".".join(["$", *map(_quote, path)]) for path in argument_paths(key)]
+def _write_path(path: tuple[str, ...]) -> str:
+    """Under a credential's name, only the values that aren't hidden can match."""
+    is_public = ' ? (@.type() == "boolean" || @.type() == "null")'
+    return "$" + "".join(f".{_quote(key)}{is_public if is_credential_name(key) else ''}" for key in path)
 
 
 def _value_tests(value: str) -> list[str]:

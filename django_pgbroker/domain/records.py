@@ -52,6 +52,14 @@ class ClaimedJob(NamedTuple):
     #: How many claims of the job were lost or reclaimed as overdue since it was enqueued or redriven.
     lapses: int = 0
 
+    def __repr__(self) -> str:
+        """Leave out the payload. Error trackers report the variables of the worker's frames."""
+        return f"<ClaimedJob {self.id}, token {self.lease_token}>"
+
+    def __sentry_repr__(self) -> str:
+        """Sentry would list the fields of a tuple."""
+        return repr(self)
+
 
 class PollStatus(NamedTuple):
     """Information that a poll returns about its queue, besides the claimed jobs.

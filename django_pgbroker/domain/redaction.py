@@ -1,10 +1,11 @@
-"""Remove the values of sensitive arguments from text. The functions that format untrusted text call ``redact()``."""
+"""Remove the values of hidden arguments from text. The functions that format untrusted text call ``redact()``."""
 
 import html
 import json
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextvars import ContextVar
+from typing import Any
 from urllib.parse import quote, quote_plus
 
 REDACTED = "[redacted]"
@@ -16,19 +17,46 @@ _SECRET_OPTION = re.compile("pass|secret|token|key|jaas|credential|oauth|connect
 
 
 class Secrets:
-    """The texts to redact. Their escaped forms are computed on first use, because most jobs never need them."""
+    """The texts to redact. False if there are none. They are found on first use, because most jobs never need them."""
 
-    def __init__(self) -> None:
+    __slots__ = ("_finders", "_forms", "_texts")
+
+    def __init__(self, *finders: Callable[[], Iterable[str]]) -> None:
+        self._finders = finders
         self._texts: frozenset[str] = frozenset()
         self._forms: set[str] | None = None
 
+    def __bool__(self) -> bool:
+        return bool(self.list_texts())
+
     def add(self, texts: Iterable[str]) -> None:
-        self._texts |= {text for text in map(str.strip, texts) if len(text) >= MIN_SECRET_LENGTH}
+        found = set(filter(None, map(str.strip, texts)))
+        self._texts |= found
         self._forms = None
 
+    def add_later(self, finder: Callable[[], Iterable[str]]) -> None:
+        self._finders += (finder,)
+
+    def list_texts(self) -> frozenset[str]:
+        if finders := self._finders:
+            token = active_secrets.set(None)  # A finder can run code that logs.
+            try:
+                for finder in finders:
+                    try:
+                        self.add(finder())
+                    except Exception:  # Assume the worst, so that no variables are reported.
+                        self.add([REDACTED])
+            finally:
+                active_secrets.reset(token)
+            self._finders = tuple(each for each in self._finders if each not in finders)
+        return self._texts
+
     def redact(self, text: str) -> str:
+        if not (texts := self.list_texts()):
+            return text
         if (forms := self._forms) is None:
-            forms = self._forms = {REDACTED, *(form for each in self._texts for form in _list_forms(each))}
+            long = (each for each in texts if len(each) >= MIN_SECRET_LENGTH)
+            forms = self._forms = {REDACTED, *(form for each in long for form in _list_forms(each))}
         # Matches can overlap, so replacing them one by one would leave parts of a value.
         spans = sorted(span for form in forms if form in text for span in _find_spans(form, text))
         pieces, position = [], 0
@@ -37,6 +65,14 @@ class Secrets:
                 pieces += [text[position:start], REDACTED]
             position = max(position, end)
         return "".join(pieces) + text[position:]
+
+    def redact_json(self, value: Any) -> Any:
+        """Redact the strings in JSON, apart from its keys."""
+        if isinstance(value, dict):
+            return {key: self.redact_json(each) for key, each in value.items()}
+        if isinstance(value, list):
+            return list(map(self.redact_json, value))
+        return self.redact(value) if isinstance(value, str) else value
 
 
 active_secrets: ContextVar[Secrets | None] = ContextVar("pgbroker_secrets", default=None)

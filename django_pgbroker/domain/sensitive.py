@@ -10,7 +10,8 @@ from contextlib import contextmanager, suppress
 from difflib import get_close_matches
 from typing import Any, NamedTuple, Self
 
-from django_pgbroker.domain.arguments import CONTEXT_ARGUMENT, Encrypted, HandlerSignature
+from django_pgbroker.domain.arguments import CONTEXT_ARGUMENT, Encrypted, HandlerSignature, Parameter
+from django_pgbroker.domain.credentials import is_credential_name
 from django_pgbroker.domain.errors import ConfigurationError, InvalidPayload, show_value
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, MAX_DEPTH, RESERVED_KEYS, TYPES_KEY, member_path
@@ -23,12 +24,6 @@ from django_pgbroker.domain.validation import plain
 WAITING_FOR_KEY = "waiting for an encryption key: "
 
 _TOKEN = re.compile(r"gAAAA[A-Za-z0-9_=-]{95,}")
-
-_CREDENTIAL = re.compile(
-    r"(?:^token|pass(?:word|wd|phrase)|secret|credentials?|authorization|(?:api|access|private|secret|signing)[_-]?key"
-    r"|(?:api|access|auth|bearer|refresh|session)[_-]?token)$",
-    re.IGNORECASE,
-)
 
 type Keys = tuple[str, ...]
 
@@ -149,7 +144,11 @@ def _is_similar(first: str, second: str) -> bool:
 
 def looks_like_credential(name: str, kind: object) -> bool:
     """Return whether an argument's name suggests a credential. A ``bool`` such as ``reset_password`` never does."""
-    return kind is not bool and _CREDENTIAL.search(name) is not None
+    return kind is not bool and is_credential_name(name)
+
+
+def is_credential_parameter(parameter: Parameter) -> bool:
+    return looks_like_credential(parameter.name, bool if isinstance(parameter.default, bool) else parameter.annotation)
 
 
 def list_texts(value: Any, levels: int = MAX_DEPTH) -> Iterator[str]:

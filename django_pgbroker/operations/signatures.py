@@ -9,11 +9,11 @@ from asgiref.sync import sync_to_async
 from django_pgbroker.domain.celery_hints import STEP_ATTRIBUTE_HINTS, make_getattr
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.options import NO_OPTIONS, EnqueueOptions, JobOptions, describe_unknown
-from django_pgbroker.domain.sensitive import redact_stored
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.operations.enqueue.api import store_job
 from django_pgbroker.operations.handles import JobHandle, Result_co
 from django_pgbroker.registry import JobType
+from django_pgbroker.runtime.hidden_arguments import hide_arguments
 
 # A dotted path, because that module imports this one.
 _join_steps = lazy_function("django_pgbroker.operations.workflows.canvas.join_steps")
@@ -53,7 +53,7 @@ class Signature(Chainable, Generic[Result_co]):  # noqa: UP046
     using: str | None = None
 
     def __repr__(self) -> str:
-        arguments = redact_stored(self.arguments, self.job_type.sensitive)
+        arguments = hide_arguments(self.arguments, self.job_type.sensitive)
         return (
             f"Signature(job_type={self.job_type!r}, arguments={arguments!r}, options={self.options!r}, "
             f"using={self.using!r})"

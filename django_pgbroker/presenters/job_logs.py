@@ -1,7 +1,5 @@
 """The log and the stack of a job."""
 
-import json
-import logging
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
@@ -11,7 +9,6 @@ from django.utils.translation import ngettext
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.job_logs import LONG_SECONDS, StackCause
 from django_pgbroker.presenters.text import format_count
-from django_pgbroker.registry import registry
 
 
 class Marker(NamedTuple):
@@ -35,26 +32,12 @@ def with_markers(records: Iterable[Any]) -> Iterator[Any]:
 
 
 def explain_empty_log() -> str:
-    match get_settings().job_logs:
-        case "off":
-            return _("No records. PGBROKER['JOB_LOGS'] is off.")
-        case "all":
-            return _("No records.")
-    text = _("No records. Logs are kept for attempts that fail or run for %(seconds)s seconds or more.")
-    return text % {"seconds": LONG_SECONDS}
-
-
-def explain_missing_info(job_type: str) -> str:
-    """Say how to save the INFO messages of the handler's package, unless its level already includes them."""
-    found = registry.find_loaded(job_type)
-    module = found.handler.__module__ if found else job_type
-    package = module.partition(".")[0]
-    if get_settings().job_logs == "off" or package == "django_pgbroker":
-        return ""
-    if found and logging.getLogger(module).isEnabledFor(logging.INFO):
-        return ""
-    text = _("To see INFO messages here, use ctx.logger, or give your logger a level in LOGGING, such as %(example)s.")
-    return text % {"example": json.dumps({"loggers": {package: {"level": "INFO"}}})[1:-1]}
+    mode = get_settings().job_logs
+    if mode == "off":
+        return _("No records. PGBROKER['JOB_LOGS'] is off.")
+    kept = _("Logs are kept for attempts that fail or run for %(seconds)s seconds or more.") % {"seconds": LONG_SECONDS}
+    how = _("To save messages here, use ctx.logger, or add the handler django_pgbroker.JobLogHandler to LOGGING.")
+    return " ".join([_("No records."), *([] if mode == "all" else [kept]), how])
 
 
 def describe_stack(stack: Any) -> str:

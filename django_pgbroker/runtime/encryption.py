@@ -14,9 +14,10 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, EncryptionKeyUnavailable, show_value
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY
 from django_pgbroker.domain.redaction import REDACTED
-from django_pgbroker.domain.sensitive import Keys, StoredArguments, list_sensitive, read_keys, redact_stored
+from django_pgbroker.domain.sensitive import Keys, StoredArguments, list_sensitive, read_keys
 from django_pgbroker.plugins import load_function
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.hidden_arguments import hide_arguments
 from django_pgbroker.runtime.service_calls import call_service
 
 
@@ -123,4 +124,4 @@ def decrypt_arguments(stored: Any, tenant: str) -> Any:
 
 def redact_arguments(stored: Any, job_type: str | None = None) -> Any:
     """Return stored arguments for display. With ``job_type``, sensitive values in plain text are also redacted."""
-    return redact_stored(stored, find_sensitive(job_type))
+    return hide_arguments(stored, find_sensitive(job_type))

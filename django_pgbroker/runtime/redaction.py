@@ -1,34 +1,30 @@
-"""Keep sensitive arguments out of the log records and validation errors of the code that handles them."""
+"""Keep hidden arguments out of the log records and validation errors of the code that handles them."""
 
 import logging
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from django_pgbroker.domain.failures.tracebacks import (
-    cut_stack,
-    format_traceback,
-    is_oversized,
-    summarize_error,
-    summarize_traceback,
-)
+from django_pgbroker.domain.failures.tracebacks import is_oversized, summarize_traceback
 from django_pgbroker.domain.redaction import REDACTED, Secrets, active_secrets, redact
 from django_pgbroker.domain.sensitive import list_texts
 from django_pgbroker.domain.text import bounded_repr, bounded_str
+from django_pgbroker.lazy import lazy_function
+from django_pgbroker.telemetry import make_stand_in
+
+_copy_stack = lazy_function("django_pgbroker.domain.failures.stand_ins.copy_stack")
 
 _installed: set[object] = set()
 
 
 class RedactedError(Exception):
-    """Replaces an exception in a log record if its traceback contains a sensitive argument."""
+    """Replaces an exception in a log record of a job with hidden arguments."""
 
 
 @contextmanager
 def redacting(secrets: Secrets | None = None) -> Iterator[None]:
     """Redact ``secrets`` inside the block, and the sensitive arguments that are loaded there."""
-    if secrets is not None:
-        _install_record_factory()
-    token = active_secrets.set(secrets or Secrets())
+    token = active_secrets.set(Secrets() if secrets is None else secrets)
     try:
         yield
     finally:
@@ -38,7 +34,7 @@ def redacting(secrets: Secrets | None = None) -> Iterator[None]:
 def remember_secrets(arguments: Mapping[str, Any], names: Collection[str]) -> None:
     """Redact these arguments for the rest of the enclosing ``redacting()`` block, if there is one."""
     if (secrets := active_secrets.get()) is not None:
-        _install_record_factory()
+        redact_log_records()
         secrets.add(text for name in names for text in list_texts(arguments.get(name)))
 
 
@@ -53,15 +49,15 @@ def redact_fields(value: Any, levels: int = 10) -> Any:
     return REDACTED
 
 
-def _install_record_factory() -> None:
-    """Redact log records as they are created. A filter would miss the records of all loggers but one."""
+def redact_log_records() -> None:
+    """Redact the records of jobs with secrets as they are created. A filter would miss all loggers but one."""
     create = logging.getLogRecordFactory()
     if create in _installed:
         return
 
     def create_redacted(*args: Any, **kwargs: Any) -> logging.LogRecord:
         record = create(*args, **kwargs)
-        if active_secrets.get() is not None:
+        if active_secrets.get():
             _redact_message(record)
             _redact_exception(record)
         return record
@@ -84,11 +80,18 @@ def _redact_message(record: logging.LogRecord) -> None:
 
 
 def _redact_exception(record: logging.LogRecord) -> None:
-    if not record.exc_info or (error := record.exc_info[1]) is None or type(error) is RedactedError:
+    """Leave an error tracker no real frames. Without an exception, Sentry would report those of the current stack."""
+    error = record.exc_info[1] if record.exc_info else None
+    if isinstance(error, RedactedError):
         return
-    summary = type(error).__name__
-    with suppress(Exception):
-        if not is_oversized(error) and REDACTED not in format_traceback(error):
-            return
-        summary, record.exc_text = summarize_error(error), redact(summarize_traceback(error)).removesuffix("\n")
-    record.exc_info = (RedactedError, RedactedError(summary), cut_stack(record.exc_info[2]))
+    if error is not None:
+        stand_in = make_stand_in(error, RedactedError)
+        with suppress(Exception):  # An exception's own methods can raise.
+            if is_oversized(error):  # The copy has no causes.
+                record.exc_text = summarize_traceback(error).removesuffix("\n")
+    elif record.exc_info or record.stack_info or record.levelno >= logging.ERROR:
+        stand_in = RedactedError(record.getMessage()).with_traceback(_copy_stack(record.pathname))
+        record.exc_text = " "  # A formatter then prints no traceback.
+    else:
+        return
+    record.exc_info = (type(stand_in), stand_in, stand_in.__traceback__)

@@ -1,4 +1,4 @@
-"""Encrypt, decrypt and redact the sensitive arguments in a schedule definition.
+"""Encrypt, decrypt and redact the hidden arguments in a schedule definition.
 
 The functions take parsed JSON and never change it in place.
 """
@@ -9,10 +9,11 @@ from contextlib import suppress
 from typing import Any
 
 from django_pgbroker.domain.errors import EncryptionKeyUnavailable
-from django_pgbroker.domain.sensitive import StoredArguments, keep_secrets
+from django_pgbroker.domain.sensitive import StoredArguments
 from django_pgbroker.domain.typed.serialization import encode, split_types
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.encryption import decrypt_arguments, encrypt_arguments, find_sensitive, redact_arguments
+from django_pgbroker.runtime.hidden_arguments import keep_hidden
 
 type Path = tuple[str, ...]
 
@@ -50,7 +51,7 @@ def keep_definition_secrets(definition: Any, former: Any) -> Any:
     def keep(path: Path, job: str, stored: Any) -> Any:
         if path not in plans or registry.find(plans[path]["job"]) is not registry.find(job):
             return stored
-        return keep_secrets(stored, plans[path]["arguments"], find_sensitive(job))
+        return keep_hidden(stored, plans[path]["arguments"], find_sensitive(job))
 
     return _change(definition, keep)
 

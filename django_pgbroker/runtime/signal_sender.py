@@ -4,7 +4,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import replace
 from typing import Any, NamedTuple
@@ -16,9 +16,10 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.failures.tracebacks import quote_error
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import JobFailure
+from django_pgbroker.domain.redaction import Secrets
 from django_pgbroker.runtime.db.django_connections import has_open_transaction, leave_standby, leave_tenant_schema
 from django_pgbroker.runtime.django_internals import commit_callbacks
-from django_pgbroker.runtime.redaction import redacting
+from django_pgbroker.runtime.redaction import redact_log_records, redacting
 from django_pgbroker.tenancy import Scoped, scope_of_job
 
 #: The maximum backlog. Further signals are dropped.
@@ -61,7 +62,7 @@ class HookCall(NamedTuple):
     about: JobIdentity
     #: Called on delivery, because it can run upcasters and read a storage.
     load_arguments: Callable[[], Mapping[str, Any]] | None = None
-    has_secrets: bool = False
+    secrets: Secrets | None = None
 
     @property
     def name(self) -> str:
@@ -70,7 +71,8 @@ class HookCall(NamedTuple):
 
     def deliver(self) -> None:
         """Call the hook and log any exception."""
-        with Scoped(scope_of_job(self.failure.tenant)), redacting() if self.has_secrets else nullcontext():
+        redact_log_records()
+        with Scoped(scope_of_job(self.failure.tenant)), redacting(self.secrets):
             self._call()
 
     def _call(self) -> None:

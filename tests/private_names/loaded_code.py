@@ -46,7 +46,6 @@ def main():
     for each in pkgutil.walk_packages([str(FOLDER)], "django_pgbroker."):
         with suppress(ModuleNotFoundError):  # It needs an extra that isn't installed.
             import_module(each.name)
-    import_module("django_pgbroker.worker.handlers.log_capture").JobLogHandler.attach()
     modules = {name: each for name, each in sys.modules.items() if getattr(each, "__file__", None)}
     overrides = [found for name, each in modules.items() if is_own(name) for found in find_overrides(each)]
     hosts = [each for name, each in modules.items() if not is_own(name) and "example_project" not in name]

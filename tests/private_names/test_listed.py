@@ -87,5 +87,4 @@ def test_the_loaded_package_has_only_the_listed_overrides_and_replaces_no_functi
     overrides, patches = json.loads(subprocess.check_output(command, cwd=ROOT, env=environment, timeout=120))
 
     assert overrides
-    # Job logs use logging.setLogRecordFactory(), which stores its argument there.
-    assert (find_unlisted(map(tuple, overrides)), patches) == ([], ["logging._logRecordFactory"])
+    assert (find_unlisted(map(tuple, overrides)), patches) == ([], [])

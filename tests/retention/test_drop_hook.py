@@ -26,7 +26,7 @@ def test_a_failing_hook_keeps_the_partition_until_a_retry_succeeds(job_id, copie
         patch.setattr(hooks, "copy", lambda **_: 1 / 0)
         ran = run("pgbroker_retention")
     assert (ran.status, "before_drop" in ran.error, kept()) == (1, True, {job_id})
-    assert any(each.exc_info and each.exc_info[0] is ZeroDivisionError for each in caplog.records)
+    assert any(each.exc_info and each.exc_info[0].__name__ == "ZeroDivisionError" for each in caplog.records)
     maintain()
     assert (kept(), copied) == (set(), {"pgbroker.archived_job_finished": [job_id], "pgbroker.execution": [job_id]})
 

@@ -142,6 +142,6 @@ def test_only_affected_log_records_change(caplog):
         log.error("wrong %d", CARD)
         log.error("%(order)s", {"order": 7, "card": CARD})
     plain, structured, *others = caplog.records
-    assert (plain.args, plain.exc_info[1]) == ((7,), error)
+    assert (plain.args, repr(plain.exc_info[1])) == ((7,), repr(error))
     assert structured.msg == {"event": "paid", "card": "[redacted]"}
     assert MARKER not in str(list(map(vars, others)))

@@ -10,7 +10,7 @@ import time
 
 from asgiref.sync import sync_to_async
 
-from django_pgbroker import job
+from django_pgbroker import JobLogHandler, job
 
 logger = logging.getLogger(__name__)
 
@@ -73,6 +73,7 @@ def hold_the_gil():
 
 if str(getattr(sys.modules["__main__"].__spec__, "name", "")).startswith("django_pgbroker."):
     logger.setLevel(logging.INFO)
+    logger.addHandler(JobLogHandler())
     job("tests.log_and_fail", sensitive=["password"])(log_and_fail)
     for handler in (log_in_a_fork_and_crash, hang, ahang, hold_the_gil):
         job(f"tests.{handler.__name__}")(handler)

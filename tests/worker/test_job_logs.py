@@ -9,13 +9,12 @@ from dataclasses import dataclass
 import pytest
 from cryptography.fernet import Fernet
 
-from django_pgbroker import JobState, cancel_job
+from django_pgbroker import JobLogHandler, JobState, cancel_job
 from django_pgbroker.domain import job_logs
 from django_pgbroker.domain.job_logs import MAX_CHARACTERS, MAX_MESSAGE_LENGTH, MAX_RECORDS
 from django_pgbroker.models import Job, JobLog
 from django_pgbroker.operations.queries.job_logs import read_records
 from django_pgbroker.worker import logs
-from django_pgbroker.worker.handlers.log_capture import JobLogHandler
 from tests.maintenance.waiting import wait_until
 from tests.management.commands import has_control_characters, jobs
 from tests.messages import numbers_in
@@ -41,9 +40,10 @@ def configure(settings, monkeypatch, tmp_path):
 
 
 @pytest.fixture(autouse=True)
-def project_levels(caplog):
+def project_levels(caplog, monkeypatch):
     for each in (logger, logging_jobs.logger):
         caplog.set_level(logging.INFO, each.name)
+        monkeypatch.setattr(each, "handlers", [JobLogHandler()])
 
 
 @pytest.fixture(autouse=True)
@@ -172,7 +172,6 @@ def test_only_the_newest_records_are_kept(declare, start, gate, nothing_is_long,
 
 def test_awkward_records_are_stored_as_text_and_never_affect_the_job(declare, run_until_empty, configure, monkeypatch):
     monkeypatch.setattr(logger, "propagate", False)  # pytest's handler raises if it can't format a record.
-    monkeypatch.setattr(logger, "handlers", [JobLogHandler(logger)])
     configure(JOB_LOGS="all")
 
     @declare()

@@ -1,5 +1,6 @@
 """A one-line preview of a job's arguments."""
 
+import json
 from collections.abc import Collection
 from typing import Any
 
@@ -10,6 +11,7 @@ from django_pgbroker.admin.display import shorten
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, TYPES_KEY
 from django_pgbroker.domain.redaction import REDACTED
 from django_pgbroker.domain.text import make_printable
+from django_pgbroker.runtime.hidden_arguments import hide_arguments
 
 _MAX_ARGUMENTS = 8
 
@@ -35,11 +37,21 @@ class ArgumentsPreview(Func):
     """  # noqa: S608
 
 
+def _hide(preview: list[list[Any]], sensitive: Collection[str]) -> list[list[Any]]:
+    """A value that is hidden in part is written anew. The others keep their stored text."""
+    values = {name: json.loads(text[0]) if text else "" for name, *text in preview}
+    shown = hide_arguments(values, sensitive)
+    return [
+        each if shown[each[0]] == values[each[0]] else [each[0], json.dumps(shown[each[0]], ensure_ascii=False)]
+        for each in preview
+    ]
+
+
 def describe_arguments(preview: list[list[Any]] | None, sensitive: Collection[str] = ()) -> str:
     """Write arguments in the syntax of the search box: ``order_id=42 note="gift"``."""
     if preview is None:
         return _("(too large to preview)")
-    preview = [[each[0], f'"{REDACTED}"'] if each[0] in sensitive else each for each in preview]
+    preview = _hide(preview, sensitive)
     parts = [
         f"{shorten(name, 40)}={shorten(value[0], 60) if value else '…'}"
         for name, *value in preview[:_MAX_ARGUMENTS]

@@ -13,13 +13,16 @@ from django.db import DEFAULT_DB_ALIAS, Error
 
 from django_pgbroker.contrib.celery.consumer.link import Finished
 from django_pgbroker.contrib.celery.consumer.prefork import PreforkTask, Whereabouts
+from django_pgbroker.contrib.celery.hidden_arguments import watch_call
 from django_pgbroker.contrib.celery.names import job_type_name
 from django_pgbroker.contrib.celery.receivers import REPORT, describe_failure
 from django_pgbroker.contrib.celery.reporting import find_state
 from django_pgbroker.domain.attempt_results import TIMED_OUT, WORKER_LOST, record_without_exception
 from django_pgbroker.domain.failures.tracebacks import quote_error
+from django_pgbroker.domain.redaction import Secrets
 from django_pgbroker.domain.refusals import EVERY_JOB_TYPE, DatabaseRefusal, Refused
 from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.runtime.redaction import redact_log_records, redacting
 
 _WRAPPED = ("execute_using_pool", "terminate", "on_success", "on_failure", "on_timeout", "on_reject")
 
@@ -121,12 +124,15 @@ class Attempt:
         self._finish(lambda: self._read_error(error)._replace(is_reported=False))
 
     def _call(self, name: str, read: Callable[[], Finished] | None, *args: Any, **options: Any) -> None:
-        try:
-            if not self.given_up:
-                self._celerys[name](*args, **options)
-        finally:
-            if read:
-                self._finish(read)
+        request = self.request
+        redact_log_records()
+        with redacting(watch_call(Secrets(), request.type, request.args, request.kwargs)):
+            try:
+                if not self.given_up:
+                    self._celerys[name](*args, **options)
+            finally:
+                if read:
+                    self._finish(read)
 
     def _finish(self, read: Callable[[], Finished]) -> None:
         try:

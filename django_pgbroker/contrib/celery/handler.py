@@ -17,6 +17,7 @@ from django_pgbroker.contrib.celery.connections import (
     run_outside_transaction,
     use_database,
 )
+from django_pgbroker.contrib.celery.hidden_arguments import watch_call
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import node_name
 from django_pgbroker.contrib.celery.publishing import hold_message, publish
@@ -37,6 +38,7 @@ from django_pgbroker.contrib.celery.time_limits import enforce_time_limits
 from django_pgbroker.contrib.celery.worker_signals import Sender
 from django_pgbroker.domain.directives import Cancel, Retry, Snooze
 from django_pgbroker.domain.errors import PayloadTooLarge
+from django_pgbroker.domain.redaction import active_secrets
 from django_pgbroker.domain.stops import JobStopped
 from django_pgbroker.operations.databases import list_open_transactions
 from django_pgbroker.worker.handlers.context import JobContext
@@ -51,6 +53,8 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
         return sent
     _prepare_process(task.app)
     request = _receive(ctx, task, message)
+    if (secrets := active_secrets.get()) is not None:
+        watch_call(secrets, request.type, request.args, request.kwargs)
     successors: list[TaskMessage] = []
     is_next = partial(is_next_attempt, ctx._claim, list_job_options(message), message.headers["retries"])
     is_saved = False

@@ -13,6 +13,7 @@ from celery.exceptions import Ignore
 
 from django_pgbroker.contrib.celery.connections import run_outside_transaction
 from django_pgbroker.contrib.celery.consumer.link import Finished
+from django_pgbroker.contrib.celery.hidden_arguments import filter_celerys_records, watch_call
 from django_pgbroker.contrib.celery.job_types import NO_RETRY_REASON
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.publishing import deferred_messages, hold_message, publish
@@ -28,8 +29,11 @@ from django_pgbroker.domain.failures.backoff import Exponential
 from django_pgbroker.domain.failures.tracebacks import TRACEBACK_LIMIT
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.records import ClaimedJob
+from django_pgbroker.domain.redaction import active_secrets
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.runtime.db.refusals import apply_to_every_job_type, examine_task_error
+from django_pgbroker.runtime.hidden_arguments import find_secrets
+from django_pgbroker.runtime.redaction import redact_log_records
 from django_pgbroker.runtime.running_job import enter_job, running_claim
 from django_pgbroker.tenancy import active_scope
 
@@ -47,7 +51,7 @@ class _RunningTask:
         self.request = request
         claim, self.options = request.properties.get(JOB_PROPERTY, (None, None))
         self.claim = claim and ClaimedJob._make(claim)
-        self.outer_scope = active_scope.get()
+        self.outer_scope, self.outer_secrets = active_scope.get(), active_secrets.get()
         self.retry: TaskMessage | None = None
         #: The ``ExceptionInfo`` of a task that has ended with a retry.
         self.retry_info: Any = None
@@ -73,7 +77,8 @@ def connect_receivers() -> None:
 
 
 def watch_task_errors() -> None:
-    """Look for a database's refusal before Celery clears the frames of an error."""
+    """Look for a database's refusal before Celery clears the frames of an error, and redact what it logs."""
+    filter_celerys_records()
     signals.task_failure.connect(_examine)
     signals.task_retry.connect(_examine)
     signals.task_internal_error.connect(_examine_internal)
@@ -102,6 +107,9 @@ def _enter(task: Any, **_: Any) -> None:
     if _running.get() is None and task.request.properties:  # An eager task has none.
         _running.set(running := _RunningTask(task.request))
         deferred_messages.set([])
+        redact_log_records()
+        secrets = find_secrets(running.claim.arguments if running.claim else None)
+        active_secrets.set(watch_call(secrets, task.name, task.request.args, task.request.kwargs))
         if running.claim:
             hold_message.set(running.hold)
             enter_job(running.claim)
@@ -129,6 +137,7 @@ def _leave(task: Any, retval: Any = None, **_: Any) -> None:
             task.backend.mark_as_failure(task.request.id, error, request=task.request)
         raise
     finally:
+        active_secrets.set(running.outer_secrets)
         if running.claim:
             running_claim.set(None)
             active_scope.set(running.outer_scope)

@@ -78,12 +78,12 @@ def _is_own_query(crumb: dict[str, Any]) -> bool:
 
 
 def scrub(event: Event, secrets: Secrets | None, *, keeps_variables: bool) -> None:
-    """Remove local variables and sensitive arguments. The frames of django_pgbroker never keep their variables."""
+    """Remove local variables and hidden arguments. The frames of django_pgbroker never keep their variables."""
     _attach_stack(event)
     for frame in _list_frames(event):
         if secrets or not keeps_variables or _is_in(frame, "django_pgbroker."):
             frame.pop("vars", None)
-    if secrets is None:
+    if not secrets:
         return
     if event.get("type") == "transaction":
         event["spans"] = []

@@ -23,7 +23,7 @@ class PgBrokerIntegration(Integration):
             patterns. Sentry charges for each monitor.
         propagate_traces: Continue the trace in which a job was enqueued. If false, each attempt starts a new trace.
         include_local_variables: Let Sentry send the local variables of your handlers, which include their arguments.
-            They are never sent for jobs with sensitive arguments.
+            They are never sent for jobs with hidden arguments.
 
     Examples:
         ```python

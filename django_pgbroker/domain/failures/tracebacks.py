@@ -110,13 +110,13 @@ def is_oversized(error: BaseException) -> bool:
             frames += sum(1 for _ in islice(_follow_frames(part.__traceback__), _MAX_FRAMES + 1))
         if count >= _MAX_PARTS or frames > _MAX_FRAMES or not is_cheap_to_print(part):
             return True
-        size += len(_read_text(part))
+        size += len(read_text(part))
     return size > TRACEBACK_LIMIT
 
 
 def is_safe_to_print(error: BaseException) -> bool:
     """Return whether Python's own traceback is short and has no text that needs escaping."""
-    if is_oversized(error) or not all(_read_text(part).isprintable() for part in _walk(error)):
+    if is_oversized(error) or not all(read_text(part).isprintable() for part in _walk(error)):
         return False
     text = format_traceback(error)
     return len(text) <= TRACEBACK_LIMIT and text.replace("\n", "").isprintable()
@@ -136,7 +136,7 @@ def summarize_error(error: BaseException) -> str:
 
 def quote_error(error: BaseException, message: str | None = None) -> str:
     """Return ``ValueError: no such order`` for a log sentence. Pass the ``message`` if it was already read."""
-    text = abridge(_read_text(error) if message is None else message, _QUOTED_MESSAGE).strip()
+    text = abridge(read_text(error) if message is None else message, _QUOTED_MESSAGE).strip()
     return make_printable(": ".join(filter(None, (type(error).__name__, text))))
 
 
@@ -154,7 +154,7 @@ def _summarize_link(error: BaseException, allowance: Iterator[int]) -> Iterator[
     if error.__traceback__ is not None:
         yield _HEAD + make_lines_printable(_summarize_stack(error.__traceback__))
     yield f"{summarize_error(error)}\n"
-    notes = _list_notes(error)
+    notes = list_notes(error)
     yield from (f"  Note: {_summarize_text(note)}\n" for note in notes[:_SHOWN_PER_LIST])
     if len(notes) > _SHOWN_PER_LIST:
         yield f"  [{len(notes) - _SHOWN_PER_LIST:,} more notes omitted]\n"
@@ -202,10 +202,10 @@ def _join_frames(frames: list[TracebackType]) -> TracebackType | None:
 
 
 def _summarize_text(value: object) -> str:
-    return make_printable(abridge(_read_text(value), _SHOWN_MESSAGE))
+    return make_printable(abridge(read_text(value), _SHOWN_MESSAGE))
 
 
-def _read_text(value: object) -> str:
+def read_text(value: object) -> str:
     try:
         return bounded_str(value)
     except BaseException:
@@ -216,7 +216,7 @@ def _walk(error: BaseException, groups: tuple[int, ...] = ()) -> Iterator[object
     """Yield each exception and note that a traceback shows. A member that groups share is yielded every time."""
     for link, _ in follow_causes(error):
         yield link
-        yield from _list_notes(link)
+        yield from list_notes(link)
         if isinstance(link, SyntaxError) and isinstance(link.text, str):
             yield link.text.removesuffix("\n")
         if isinstance(link, BaseExceptionGroup) and id(link) not in groups:
@@ -224,7 +224,7 @@ def _walk(error: BaseException, groups: tuple[int, ...] = ()) -> Iterator[object
                 yield from _walk(member, (*groups, id(link)))
 
 
-def _list_notes(error: BaseException) -> list[object] | tuple[object, ...]:
+def list_notes(error: BaseException) -> list[object] | tuple[object, ...]:
     notes = getattr(error, "__notes__", ())
     return notes if isinstance(notes, list | tuple) else [notes]
 

@@ -50,7 +50,7 @@ from django_pgbroker.registry import registry
 
 _SEARCH_HINT = (
     "A job must match every word. A word can be part of a job type, error, tag, correlation ID or text argument. "
-    "IDs, queues, numbers and terms such as order_id=42 or tag:urgent must match exactly. Sensitive arguments are not "
+    "IDs, queues, numbers and terms such as order_id=42 or tag:urgent must match exactly. Hidden arguments are not "
     "searched."
 )
 _FINISHED = {state.label for state in FINISHED_STATES}

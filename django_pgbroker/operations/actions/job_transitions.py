@@ -12,7 +12,7 @@ from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.internal_headers import SEQUENCE_HEADER
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.redaction import REDACTED
-from django_pgbroker.domain.sensitive import keep_secrets
+from django_pgbroker.domain.sensitive import list_texts
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.actions.unique_keys import (
     RedriveKeys,
@@ -27,11 +27,11 @@ from django_pgbroker.operations.enqueue.offload import offload
 from django_pgbroker.operations.enqueue.pipeline import run_pipeline
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.encryption import redact_arguments
+from django_pgbroker.runtime.hidden_arguments import keep_hidden
 from django_pgbroker.runtime.payloads import (
     dump_arguments,
     encrypt_payload,
     has_same_arguments,
-    has_secrets,
     load_for_editing,
     load_key_arguments,
     read_payload,
@@ -271,10 +271,9 @@ def _with_sequence(headers: str | None, job_type: str, arguments: str) -> str | 
 def _encode(job_type: JobType, stored: NewJob, arguments: Mapping[str, object], actor: Actor) -> str:
     """Check new arguments for a job against its handler, and return them as JSON text."""
     tenant = stored.spec.tenant
-    has_redacted = any(isinstance(value, str) and value == REDACTED for value in arguments.values())
-    if has_redacted and has_secrets(job_type, stored.arguments):
+    if any(REDACTED in text for text in list_texts(list(arguments.values()))):
         former = load_for_editing(job_type, stored.arguments, stored.spec.version, tenant)
-        arguments = keep_secrets(arguments, former, job_type.sensitive)
+        arguments = keep_hidden(arguments, former, job_type.sensitive)
     bound = read_entered(
         job_type, arguments, load_former=lambda: [load_key_arguments(job_type, stored.arguments)], source=actor.source
     )

@@ -204,7 +204,7 @@ def edit_job(job_id: int, arguments: Mapping[str, object], **kwargs: Unpack[Acti
 
     Args:
         job_id: The job's ID.
-        arguments: All of the handler's arguments by name. Pass `"[redacted]"` to keep a sensitive argument.
+        arguments: All of the handler's arguments by name. Pass `"[redacted]"` to keep a hidden value.
         **kwargs: `actor` (required), `reason`, `source` and `using`. See `cancel_jobs()`.
 
     Raises:

@@ -5,6 +5,7 @@ import types
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from dataclasses import field as dataclass_field
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum, EnumType
@@ -15,14 +16,18 @@ from django.conf import settings
 from django.utils import timezone
 
 from django_pgbroker.domain.arguments import MISSING, Parameter
+from django_pgbroker.domain.credentials import has_credentials, hide_credentials, keep_credentials
 from django_pgbroker.domain.errors import InvalidArguments, InvalidPayload
 from django_pgbroker.domain.payload import read_json
 from django_pgbroker.domain.redaction import REDACTED
+from django_pgbroker.domain.sensitive import is_credential_parameter
 from django_pgbroker.domain.typed.annotations import KnownClasses, split
 from django_pgbroker.domain.typed.conversion import Entered, Mismatch, convert
 from django_pgbroker.domain.typed.serialization import decode, encode, without_types
 from django_pgbroker.domain.typed.supported_types import is_pydantic, is_record
 from django_pgbroker.registry import JobType
+from django_pgbroker.runtime.hidden_arguments import find_secrets_in, hide_arguments
+from django_pgbroker.runtime.redaction import redacting
 
 #: The name of the field for a handler's ``**kwargs``. No parameter can have this name.
 OTHER_ARGUMENTS = "other arguments"
@@ -57,6 +62,7 @@ class ArgumentField:
         keeps_initial: Whether the initial value stays unconverted unless it is edited.
         is_sensitive: Whether the value must never be displayed.
         keeps_secret: Whether an empty field keeps the stored sensitive value.
+        former: The stored JSON, if ``initial`` hides credentials in it.
     """
 
     job_type: str
@@ -71,6 +77,7 @@ class ArgumentField:
     keeps_initial: bool = False
     is_sensitive: bool = False
     keeps_secret: bool = False
+    former: Any = dataclass_field(default=None, repr=False)
 
 
 def list_fields(job_type: JobType, stored: Mapping[str, Any] | None = None) -> tuple[ArgumentField, ...]:
@@ -86,7 +93,13 @@ def list_fields(job_type: JobType, stored: Mapping[str, Any] | None = None) -> t
         stored = {}
     else:
         fields = [_build_field(job_type, each) for each in parameters]
-    filled = [_with_stored_value(field, stored[field.name]) if field.name in stored else field for field in fields]
+    shown = hide_arguments(stored)
+    filled = [
+        _with_stored_value(field, stored[field.name], shown[field.name], is_declared=field.name in job_type.sensitive)
+        if field.name in stored
+        else field
+        for field in fields
+    ]
     others = {name: value for name, value in stored.items() if name not in (*job_type.signature.names, *unnamed)}
     if others or job_type.signature.accepts_kwargs:
         hint = "Additional arguments as a JSON object."
@@ -94,7 +107,17 @@ def list_fields(job_type: JobType, stored: Mapping[str, Any] | None = None) -> t
             job_type.name, OTHER_ARGUMENTS, FieldKind.JSON, is_required=False, hint=hint, classes=job_type.types.classes
         )
         filled.append(replace(field, initial=_write_stored(others)) if others else field)
-    return tuple(filled)
+    return tuple(map(_without_credentials, filled))
+
+
+def _without_credentials(field: ArgumentField) -> ArgumentField:
+    if (
+        field.kind is not FieldKind.JSON
+        or not field.initial
+        or not has_credentials(former := json.loads(field.initial))
+    ):
+        return field
+    return replace(field, initial=_write_json(hide_credentials(former)), former=former)
 
 
 def read_arguments(fields: tuple[ArgumentField, ...], texts: Mapping[str, str]) -> dict[str, Any]:
@@ -108,6 +131,11 @@ def read_arguments(fields: tuple[ArgumentField, ...], texts: Mapping[str, str]) 
 
 def read_argument(field: ArgumentField, text: str) -> Any:
     """Convert the non-empty text of one field to a value, or raise ``InvalidArguments``."""
+    with redacting(find_secrets_in(field.former)):  # An error quotes the invalid value.
+        return _read_argument(field, text)
+
+
+def _read_argument(field: ArgumentField, text: str) -> Any:
     try:
         value = _parse(field, text)
     except InvalidPayload as error:
@@ -118,7 +146,9 @@ def read_argument(field: ArgumentField, text: str) -> Any:
         raise InvalidArguments(field.job_type, field.name, f"Enter valid JSON ({error}).") from None
     except (LookupError, ValueError, RecursionError):
         raise InvalidArguments(field.job_type, field.name, _INVALID[field.kind]) from None
-    if field.keeps_initial and _write_stored(value) == field.initial:
+    if field.keeps_initial and _write_stored(value) == (
+        field.initial if field.former is None else _write_json(field.former)
+    ):
         return value
     entered = Entered(timezone.get_current_timezone() if settings.USE_TZ else None, in_depth=True)
     try:
@@ -170,7 +200,7 @@ def _build_field(job_type: JobType, parameter: Parameter) -> ArgumentField:
         None,
         typed or Any,
         job_type.types.classes,
-        is_sensitive=parameter.name in job_type.sensitive,
+        is_sensitive=parameter.name in job_type.sensitive or is_credential_parameter(parameter),
     )
 
 
@@ -200,9 +230,10 @@ def _with_default(field: ArgumentField, default: Any) -> ArgumentField:
     return replace(field, initial=text) if text is not None and _round_trips(field, text, default) else field
 
 
-def _with_stored_value(field: ArgumentField, value: Any) -> ArgumentField:
-    if field.is_sensitive:
-        return replace(field, keeps_secret=True)
+def _with_stored_value(field: ArgumentField, value: Any, shown: Any, *, is_declared: bool) -> ArgumentField:
+    if is_declared or (isinstance(shown, str) and shown is not value) or (field.is_sensitive and value is None):
+        return replace(field, is_sensitive=True, keeps_secret=True)
+    field = replace(field, is_sensitive=False)
     text = _write(field, value)
     if text is not None and _round_trips(field, text, value):
         return replace(field, initial=text)
@@ -251,7 +282,7 @@ def _parse(field: ArgumentField, text: str) -> Any:
         case FieldKind.CHOICE:
             return {choice_text(choice): choice for choice in field.choices}[text]
         case FieldKind.JSON:
-            return decode(read_json(text), "value", field.classes)
+            return decode(keep_credentials(read_json(text), field.former), "value", field.classes)
 
 
 _INVALID = {

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.credentials import is_redacted, write_path
 from django_pgbroker.domain.errors import (
     ArgumentTypeWarning,
     InvalidArguments,
@@ -15,7 +16,9 @@ from django_pgbroker.domain.payload import MAX_DEPTH, TYPES_KEY
 from django_pgbroker.domain.sensitive import hiding_invalid, read_encrypted
 from django_pgbroker.domain.typed.serialization import without_types
 from django_pgbroker.registry import JobType
+from django_pgbroker.runtime.hidden_arguments import find_hidden, find_secrets_in
 from django_pgbroker.runtime.payloads import explain_size_limit, find_size_limit
+from django_pgbroker.runtime.redaction import redacting
 
 
 def read_entered(
@@ -40,10 +43,28 @@ def read_entered(
         InvalidArguments: An argument is missing, unknown or of the wrong type.
         InvalidPayload: The arguments are too large or too deeply nested, or their stored form is invalid.
     """
+    with redacting(find_secrets_in(given, job_type.sensitive)):  # An error quotes the invalid value.
+        return _read(job_type, given, allow_stored_form, load_former, warn=warn, source=source)
+
+
+def _read(
+    job_type: JobType,
+    given: Mapping[str, Any],
+    allow_stored_form: bool,
+    load_former: Callable[[], Iterable[Mapping[str, Any]]],
+    *,
+    warn: bool,
+    source: str | None,
+) -> dict[str, object]:
     values = read_encrypted(given, job_type.sensitive) if allow_stored_form else given
     named = values.get(TYPES_KEY) if allow_stored_form else None
     _check_size(job_type, {name: value for name, value in values.items() if name != TYPES_KEY or named is None})
     if allow_stored_form:
+        for path, value in find_hidden(given):
+            if is_redacted(value):
+                raise InvalidPayload(
+                    f"arguments.{write_path(path)}", "There is no stored value to keep. Enter the value."
+                )
         with hiding_invalid(job_type.sensitive):
             values = job_type.types.restore(values)
         if not isinstance(values, dict):

@@ -6,10 +6,12 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from django_pgbroker.conf import current_database
+from django_pgbroker.domain.credentials import is_credential_name
 from django_pgbroker.domain.errors import UnknownLimit, show_value
 from django_pgbroker.domain.limits.declared import LimitValue
 from django_pgbroker.domain.limits.rules import LimitKind, LimitScope
 from django_pgbroker.domain.names import suggest
+from django_pgbroker.domain.redaction import REDACTED
 from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.models import Job, Limit, LimitJobType
 from django_pgbroker.operations.databases import open_caller_gateway
@@ -93,7 +95,8 @@ def read_usage(limits: Iterable[Any], shown: int = 1, using: str | None = None) 
     if not by_id:
         return []
     rows: dict[int, list[UsageRow]] = defaultdict(list)
-    for row in find_limit_usage(open_caller_gateway(using or current_database()), by_id, shown):
+    database = using or current_database()
+    for row in _hide_keys(find_limit_usage(open_caller_gateway(database), by_id, shown), database):
         rows[row.limit_id].append(row)
     return [_overview(limit, rows[pk]) for pk, limit in by_id.items()]
 
@@ -123,7 +126,7 @@ def read_limit_waits(job: Any, using: str) -> tuple[LimitWait, ...]:
     """Return the limits and sequences that have no room for a pending or parked job, and the one it is parked on."""
     if job.state != JobState.PENDING and not is_parked_on_key(job):
         return ()
-    rows = find_job_limits(open_caller_gateway(using), job.pk)
+    rows = _hide_keys(find_job_limits(open_caller_gateway(using), job.pk), using)
     limits = Limit.objects.using(using).in_bulk([row.limit_id for row in rows if row.limit_id])
     waits = []
     for row in sorted(rows, key=lambda row: not row.is_parked_on):
@@ -142,6 +145,15 @@ def read_limit_waits(job: Any, using: str) -> tuple[LimitWait, ...]:
 def is_parked_on_key(job: Any) -> bool:
     """Return whether a limit or a sequence has parked the job."""
     return bool(job.state == JobState.PARKED and job.parked_reason in _KEY_REASONS)
+
+
+def _hide_keys[R: (UsageRow, JobKeyRow)](rows: Sequence[R], database: str) -> Sequence[R]:
+    """Hide the keys that are made from a credential, such as ``{api_key}``."""
+    if not (ids := {row.limit_id for row in rows if row.key and row.limit_id}):
+        return rows
+    links = LimitJobType.objects.using(database).filter(limit_id__in=ids).values_list("limit_id", "key_arguments")
+    hidden = {limit_id for limit_id, names in links if any(map(is_credential_name, names))}
+    return [row._replace(key=REDACTED) if row.limit_id in hidden else row for row in rows]
 
 
 def _overview(limit: Any, rows: list[UsageRow]) -> LimitOverview:

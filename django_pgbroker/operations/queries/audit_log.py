@@ -7,11 +7,11 @@ from typing import Any
 from django.db.models import F, Q, QuerySet
 
 from django_pgbroker.conf import current_database
-from django_pgbroker.domain.sensitive import redact_stored
 from django_pgbroker.domain.validation import read_fingerprint, read_text, write_fingerprint
 from django_pgbroker.models import AuditEntry
 from django_pgbroker.operations.pages import Page, read_page
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.hidden_arguments import hide_arguments
 from django_pgbroker.runtime.schedule_secrets import redact_definition
 
 
@@ -131,5 +131,5 @@ def _redact_change(change: Any) -> Any:
     if isinstance(change, dict) and "arguments" in change:
         # The entry doesn't name the job type.
         names = {name for each in registry.all() for name in each.sensitive}
-        return {**change, "arguments": redact_stored(change["arguments"], names)}
+        return {**change, "arguments": hide_arguments(change["arguments"], names)}
     return change

@@ -11,6 +11,7 @@ from django.db.models import Case, QuerySet, When
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import JobNotFound
 from django_pgbroker.domain.failures.breakers import BreakerState
+from django_pgbroker.domain.redaction import Secrets
 from django_pgbroker.domain.schedules.occurrence_header import JobOccurrence, read_occurrence
 from django_pgbroker.domain.sensitive import WAITING_FOR_KEY
 from django_pgbroker.domain.states import (
@@ -32,11 +33,14 @@ from django_pgbroker.operations.limits.overview import LimitWait, read_limit_wai
 from django_pgbroker.operations.queries.job_logs import read_latest_stack
 from django_pgbroker.operations.queries.wait_causes import LiveJob, WaitCause, find_wait_causes
 from django_pgbroker.operations.workflows.dependency_graph import JobDependencies, read_dependencies
-from django_pgbroker.runtime.encryption import redact_arguments
+from django_pgbroker.runtime.encryption import find_sensitive, redact_arguments
+from django_pgbroker.runtime.hidden_arguments import find_secrets_in, hide_arguments
 from django_pgbroker.store.live_workers import list_live_workers
 
 #: The maximum number of executions and steps that are read with one job.
 SHOWN_ROWS = 50
+
+_FREE_TEXT = ("error_message", "traceback", "reason", "message", "result", "headers")
 
 
 class Blocker(NamedTuple):
@@ -93,8 +97,12 @@ class JobDetail:
 
     @property
     def arguments(self) -> Any:
-        """The stored arguments, with sensitive values redacted."""
+        """The stored arguments, with hidden values redacted."""
         return redact_arguments(getattr(self.payload_row, "arguments", None), self.job.job_type.name)
+
+    @property
+    def secrets(self) -> Secrets:
+        return find_secrets_in(getattr(self.payload_row, "arguments", None), find_sensitive(self.job.job_type.name))
 
     @property
     def missing_key(self) -> str | None:
@@ -168,7 +176,27 @@ def read_job_detail(job: Any, using: str | None = None) -> JobDetail:
         tags=tuple(sorted(JobTag.objects.using(database).filter(job_id=job.pk).values_list("tag", flat=True))),
         stack=read_latest_stack(job.pk, database),
     )
+    detail = _without_secrets(detail)
     return replace(detail, wait_causes=_read_wait_causes(detail, database)) if detail.is_live else detail
+
+
+def _without_secrets(detail: JobDetail) -> JobDetail:
+    """Redact what can repeat a hidden argument: a result, a step, a key, or an error that an earlier release stored."""
+    for step in detail.steps:
+        if not step.name and isinstance(step.result, dict) and "envelope" in step.result:  # A Celery task's retry.
+            stored = getattr(detail.payload_row, "arguments", None)
+            message = hide_arguments({"task_id": "", **(stored if isinstance(stored, dict) else {}), **step.result})
+            step.result = {name: message[name] for name in step.result}
+    if not (secrets := detail.secrets):
+        return detail
+    for row in (detail.job, detail.payload_row, detail.last_failure, detail.stack, *detail.executions, *detail.steps):
+        for name in _FREE_TEXT:
+            if getattr(row, name, None):
+                setattr(row, name, secrets.redact_json(getattr(row, name)))
+    waits = [
+        replace(each, usage=each.usage._replace(key=secrets.redact(each.usage.key))) for each in detail.limit_waits
+    ]
+    return replace(detail, progress=secrets.redact_json(detail.progress), limit_waits=tuple(waits))
 
 
 def _read_wait_causes(detail: JobDetail, database: str) -> tuple[WaitCause, ...]:

@@ -9,7 +9,6 @@ from typing import Any
 
 from django.db import DataError
 from django.db.models import (
-    BooleanField,
     Case,
     Exists,
     F,
@@ -32,6 +31,7 @@ from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, TYPES_KEY
 from django_pgbroker.models import Execution, JobPayload, JobTag, JobType, Queue
 from django_pgbroker.models.index_scan import NO_MATCH, IndexScan
 from django_pgbroker.models.managers import IndexPrefix
+from django_pgbroker.operations.queries.argument_search import ArgumentsMatch
 from django_pgbroker.registry import registry
 
 type Rows = QuerySet[Any, Any]
@@ -159,10 +159,7 @@ class JobSearch:
 
     def _match_fields(self, term: Term, is_live: bool) -> Q:
         error = Concat("error_class", Value(": "), "error_message", output_field=TextField())
-        path = Func(Value(term.json_path), template="%(expressions)s::jsonpath")
-        in_arguments = Q(
-            Func(searchable_arguments(is_live), path, function="jsonb_path_match", output_field=BooleanField())
-        )
+        in_arguments = Q(ArgumentsMatch(searchable_arguments(is_live), term))
         has_id = NEVER if term.job_id is None else Q(pk=term.job_id)
         has_type = Q(job_type_id__in=_job_type_ids(name__icontains=term.value))
 

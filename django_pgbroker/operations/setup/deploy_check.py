@@ -17,6 +17,7 @@ from django_pgbroker.domain.text import abridge
 from django_pgbroker.models import DeadLetter, Job, JobPayload, Schedule
 from django_pgbroker.operations.schedules.occurrences import check_target
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.hidden_arguments import watch_text
 from django_pgbroker.runtime.payloads import load_arguments
 from django_pgbroker.runtime.redaction import redacting
 
@@ -77,6 +78,7 @@ def _check_job(name: str, version: int, text: str, tenant: str) -> list[tuple[st
         return [("error", "The job type is not registered. If it was renamed or moved, add this name to its aliases.")]
     if version > job_type.version:
         return [("error", f"Version {version} is newer than the code's version {job_type.version}.")]
+    watch_text(text, job_type.sensitive)
     try:
         arguments = job_type.bind((), load_arguments(job_type, text, version, tenant), warn=False)
         if job_type.arguments is not None:

@@ -4,7 +4,7 @@ import json
 import logging
 import time
 from collections.abc import Awaitable, Callable, Mapping, MutableMapping
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from contextvars import ContextVar
 from datetime import UTC, datetime
 from functools import cached_property
@@ -154,7 +154,7 @@ class JobContext:
 
     @cached_property
     def logger(self) -> logging.LoggerAdapter[logging.Logger]:
-        """A logger named `django_pgbroker.jobs.<job type>` that adds `log_fields` to its records."""
+        """A logger named `django_pgbroker.jobs.<job type>` that writes to the job's log and adds `log_fields`."""
         return JobLogger(self.job_type, self.log_fields, self._secrets, self._log_target)
 
     @property
@@ -201,7 +201,7 @@ class JobContext:
             InvalidOption: `done` or `total` is not a number.
             JobStopped: The job is cancelled or has timed out. Not raised when the worker is shutting down.
         """
-        if self._secrets is not None and stage is not None:
+        if stage is not None and self._secrets:
             stage = self._secrets.redact(stage if isinstance(stage, str) else bounded_str(stage))
         self._link.report_progress(self.id, self.lease_token, make_progress(done, total, stage))
         self._link.beat(self.lease_token)
@@ -299,7 +299,7 @@ def _bound(value: object) -> object:
 
 
 class JobLogger(logging.LoggerAdapter[logging.Logger]):
-    """Add the job's IDs to ``record.fields``, and save records from INFO even if the project's levels turn them off."""
+    """Add the job's IDs to ``record.fields``, and save records from INFO, whatever the logger's level is."""
 
     def __init__(
         self, job_type: str, fields: dict[str, Any], secrets: Secrets | None = None, target: LogTarget | None = None
@@ -316,30 +316,36 @@ class JobLogger(logging.LoggerAdapter[logging.Logger]):
         if not self.isEnabledFor(level):
             return
         kwargs["stacklevel"] = kwargs.get("stacklevel", 1) + 1
-        token = log_target.set(self._target)
-        try:
-            with nullcontext() if self._secrets is None else redacting(self._secrets):
-                if self.logger.isEnabledFor(level):
+        with nullcontext() if self._secrets is None else redacting(self._secrets):
+            if self._target is not None and not _is_formatting.get():  # Otherwise, an argument's __str__() is logging.
+                self._save(level, msg, args, dict(kwargs))
+            if self.logger.isEnabledFor(level):
+                token = log_target.set(None)  # The project's JobLogHandler would save the record again.
+                try:
                     super().log(level, msg, *args, **kwargs)
-                elif not _is_formatting.get():  # Otherwise, an argument's __str__() is logging.
-                    self._save_only(level, msg, args, kwargs)
-        finally:
-            log_target.reset(token)
+                finally:
+                    log_target.reset(token)
 
-    def _save_only(self, level: int, msg: object, args: tuple[object, ...], kwargs: dict[str, Any]) -> None:
+    def _save(self, level: int, msg: object, args: tuple[object, ...], kwargs: dict[str, Any]) -> None:
         """A call that the project's levels turn off must not fail or hang the job."""
-        logger, token = JobLogOnly(self.logger.name), _is_formatting.set(True)
+        logger, formatting, target = (
+            JobLogOnly(self.logger.name),
+            _is_formatting.set(True),
+            log_target.set(self._target),
+        )
         try:
             kwargs["stacklevel"] += 1
             logger.log(level, *map(_bound, (msg, *args)), **self.process(msg, kwargs)[1])
         except Exception as error:
-            logger.log(level, "Could not log a message: %s", summarize_error(error))
+            with suppress(Exception):  # A filter can fail on this record too.
+                logger.log(level, "Could not log a message: %s", summarize_error(error))
         finally:
-            _is_formatting.reset(token)
+            log_target.reset(target)
+            _is_formatting.reset(formatting)
 
     def process(self, msg: Any, kwargs: MutableMapping[str, Any]) -> tuple[Any, MutableMapping[str, Any]]:
         extra = kwargs.get("extra") or {}
-        if self._secrets is not None:
+        if self._secrets:
             extra = redact_fields(dict(extra))
         kwargs["extra"] = {"event": None, **extra, "fields": {**self._fields, **extra.get("fields", {})}}
         return msg, kwargs

@@ -19,8 +19,8 @@ from django_pgbroker.domain.sensitive import redact_stored
 from django_pgbroker.domain.states import JobState, Outcome, OutcomeCause
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.registry import Hook, JobType
+from django_pgbroker.runtime.hidden_arguments import find_secrets
 from django_pgbroker.runtime.hold_logging import log_quarantined
-from django_pgbroker.runtime.payloads import has_secrets, load_arguments
 from django_pgbroker.runtime.signal_sender import HookCall, SignalCall, send_later
 from django_pgbroker.signals import (
     job_cancelled,
@@ -31,6 +31,7 @@ from django_pgbroker.signals import (
     job_started,
     job_succeeded,
 )
+from django_pgbroker.worker.handlers.arguments import load_watched
 from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.job_log import job_log
 from django_pgbroker.worker.handlers.link import Directory, StopRequests
@@ -146,10 +147,11 @@ def _make_hook_call(
     load = (
         None
         if claim.arguments is None
-        else partial(load_arguments, job_type, claim.arguments, claim.version, claim.tenant_name)
+        else partial(load_watched, job_type, claim.arguments, claim.version, claim.tenant_name)
     )
     failure = _describe_failure(result, claim, directory)
-    return HookCall(option, hook, failure, directory.identify(claim), load, has_secrets(job_type, claim.arguments))
+    secrets = find_secrets(claim.arguments, job_type.sensitive)
+    return HookCall(option, hook, failure, directory.identify(claim), load, secrets)
 
 
 def _describe_failure(result: AttemptResult, claim: ClaimedJob, directory: Directory) -> JobFailure:

@@ -5,7 +5,7 @@ import time
 from asyncio import CancelledError, sleep
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
-from contextvars import copy_context
+from contextvars import Token, copy_context
 from functools import partial
 from inspect import isawaitable
 from time import perf_counter
@@ -28,19 +28,20 @@ from django_pgbroker.domain.failures.no_retry import asks_for_retry, can_repeat,
 from django_pgbroker.domain.failures.tracebacks import walk_leaves
 from django_pgbroker.domain.names import is_delivery
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
-from django_pgbroker.domain.redaction import active_secrets
+from django_pgbroker.domain.redaction import Secrets, active_secrets
 from django_pgbroker.domain.refusals import DatabaseRefusal
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.registry import JobType, choose_retry_policy, registry
 from django_pgbroker.runtime.db.refusals import examine_error, examine_task_error, find_related_alias
 from django_pgbroker.runtime.db.session_limits import find_exceeded, limit_sessions
-from django_pgbroker.runtime.payloads import has_secrets, load_arguments
-from django_pgbroker.runtime.redaction import redacting
+from django_pgbroker.runtime.hidden_arguments import find_secrets, watch_text
+from django_pgbroker.runtime.redaction import redact_log_records, redacting
 from django_pgbroker.runtime.running_job import enter_job
 from django_pgbroker.runtime.tracing import find_tracer
 from django_pgbroker.tenancy import Scoped, scope_of_chunk
-from django_pgbroker.worker.handlers import log_capture, log_tap
+from django_pgbroker.worker.handlers import log_capture
+from django_pgbroker.worker.handlers.arguments import load_watched
 from django_pgbroker.worker.handlers.atomic import AtomicLink, run_atomic
 from django_pgbroker.worker.handlers.changed_code import ArgumentLoader, NotStarted, may_have_old_limit_keys
 from django_pgbroker.worker.handlers.chunk import ChunkJob, ChunkResults
@@ -133,16 +134,23 @@ class Executor:
         if job_type.chunk:
             [result] = self.execute_chunk([claim], region)
             return result
-        if has_secrets(job_type, claim.arguments) and active_secrets.get() is None:
-            with redacting():
-                return self.execute(claim, region)
         run = self._run_traced if self._tracer else self._run
-        if job_type.heartbeat_timeout_seconds is None:
-            return run(job_type, claim, region, started)
-        self._heartbeats.begin(claim, job_type.heartbeat_timeout_seconds)
+        token = self._begin(job_type, claim)
         try:
             return run(job_type, claim, region, started)
         finally:
+            self._end(job_type, claim, token)
+
+    def _begin(self, job_type: JobType, claim: ClaimedJob) -> Token[Secrets | None]:
+        """Not a context manager, which would cost every job more."""
+        if job_type.heartbeat_timeout_seconds is not None:
+            self._heartbeats.begin(claim, job_type.heartbeat_timeout_seconds)
+        redact_log_records()
+        return active_secrets.set(find_secrets(claim.arguments, job_type.sensitive))
+
+    def _end(self, job_type: JobType, claim: ClaimedJob, token: Token[Secrets | None]) -> None:
+        active_secrets.reset(token)
+        if job_type.heartbeat_timeout_seconds is not None:
             self._heartbeats.end(claim.lease_token)
 
     def execute_chunk(self, claims: Sequence[ClaimedJob], region: Region) -> list[AttemptResult]:
@@ -151,9 +159,11 @@ class Executor:
         The claims must be one group of ``split_by_tenant()``.
         """
         job_type = self._directory.job_types[claims[0].job_type_id]
-        is_sensitive = any(has_secrets(job_type, claim.arguments) for claim in claims)
+        redact_log_records()
         scope = scope_of_chunk({claim.tenant_name for claim in claims})
-        with Scoped(scope), redacting() if is_sensitive else nullcontext():
+        with Scoped(scope), redacting(find_secrets(None)):
+            for claim in claims:
+                watch_text(claim.arguments, job_type.sensitive)
             if self._tracer is None:
                 return self._execute_chunk(claims, region)
             with self._tracer.process(claims, self._directory.identify, is_chunk=True) as results:
@@ -352,10 +362,7 @@ class Executor:
         return get_context
 
     def _log_target_of(self, claim: ClaimedJob) -> log_capture.LogTarget | None:
-        if self._add_log_line is None:
-            return None
-        log_tap.JobLogHandler.attach()
-        return log_capture.LogTarget(self._add_log_line, claim)
+        return None if self._add_log_line is None else log_capture.LogTarget(self._add_log_line, claim)
 
     def _context_of(self, job_type: JobType, claim: ClaimedJob) -> JobContext:
         queue = self._directory.queues[claim.queue_id]
@@ -478,7 +485,7 @@ def _load_arguments(job_type: JobType, claim: ClaimedJob) -> dict[str, Any]:
     if claim.arguments is None:
         raise PayloadMissing(f"Job {claim.id} has no row in pgbroker.job_payload.")
     try:
-        return load_arguments(job_type, claim.arguments, claim.version, claim.tenant_name)
+        return load_watched(job_type, claim.arguments, claim.version, claim.tenant_name)
     except EncryptionKeyUnavailable as error:
         raise KeyMissing(str(error)) from None
 
@@ -518,17 +525,12 @@ class AsyncExecutor(Executor):
         """Run one job in the current task and return its outcome. Never raises."""
         started = perf_counter()
         job_type = self._directory.job_types[claim.job_type_id]
-        if has_secrets(job_type, claim.arguments) and active_secrets.get() is None:
-            with redacting():
-                return await self.execute_async(claim)
         run = self._run_async_traced if self._tracer else self._run_async
-        if job_type.heartbeat_timeout_seconds is None:
-            return await run(job_type, claim, started)
-        self._heartbeats.begin(claim, job_type.heartbeat_timeout_seconds)
+        token = self._begin(job_type, claim)
         try:
             return await run(job_type, claim, started)
         finally:
-            self._heartbeats.end(claim.lease_token)
+            self._end(job_type, claim, token)
 
     async def _run_async_traced(self, job_type: JobType, claim: ClaimedJob, started: float) -> AttemptResult:
         assert self._tracer is not None

@@ -7,7 +7,6 @@ from contextlib import ExitStack, contextmanager, suppress
 from django_pgbroker import telemetry
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
-from django_pgbroker.worker.handlers import log_tap
 from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.link import Directory
 
@@ -20,13 +19,6 @@ class _Console(logging.StreamHandler):  # type: ignore[type-arg]
         return not any(each.level <= record.levelno for each in handlers if each is not self)
 
 
-def _misses_root(record: logging.LogRecord) -> bool:
-    logger = logging.getLogger(record.name)
-    while logger.propagate and logger.parent:
-        logger = logger.parent
-    return logger is not logging.root
-
-
 class JobLog:
     """Callers check ``is_enabled`` first. A logging handler that raises never affects a job."""
 
@@ -35,25 +27,19 @@ class JobLog:
     @contextmanager
     def enabled(self) -> Iterator[None]:
         """Log at INFO in this process. Use standard error if the project has no logging handler for a message."""
-        own_console, root_console = _Console(), _Console()
-        root_console.setFormatter(logging.Formatter(logging.BASIC_FORMAT))
-
-        def print_others(record: logging.LogRecord) -> None:
-            if not _misses_root(record):
-                root_console.handle(record)
-
+        own_console = _Console()
         with ExitStack() as undo:
             for logger in (telemetry.logger, logging.root):
                 undo.callback(logger.setLevel, logger.level)
                 logger.setLevel(min(logger.getEffectiveLevel(), logging.INFO))
             telemetry.logger.addHandler(own_console)
             undo.callback(telemetry.logger.removeHandler, own_console)
-            log_tap.observers[print_others] = lambda _handler: None
-            undo.callback(log_tap.observers.pop, print_others)
-            log_tap.JobLogHandler.attach()
-            if fallback := logging.lastResort:  # It would print the warnings a second time.
-                fallback.addFilter(_misses_root)
-                undo.callback(fallback.removeFilter, _misses_root)
+            # Not a handler on the root logger, which would turn off basicConfig().
+            if fallback := logging.lastResort:
+                undo.callback(fallback.setLevel, fallback.level)
+                undo.callback(fallback.setFormatter, fallback.formatter)
+                fallback.setLevel(logging.INFO)
+                fallback.setFormatter(logging.Formatter(logging.BASIC_FORMAT))
             self.is_enabled = True
             undo.callback(setattr, self, "is_enabled", False)
             yield

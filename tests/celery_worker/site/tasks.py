@@ -52,6 +52,12 @@ def note(name):
     record(name)
 
 
+@app.task(name="sign_in", bind=True, max_retries=1)
+def sign_in(self, user, password):
+    logging.getLogger("shop").warning("signing in with %s", password)
+    raise self.retry(countdown=0, exc=ValueError(f"refused {password}"))
+
+
 @app.task(name="fail")
 def fail(order_id):
     try:

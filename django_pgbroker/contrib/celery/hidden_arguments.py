@@ -1,0 +1,43 @@
+"""Keep a task's credentials out of its errors and of Celery's own log records."""
+
+import logging
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from django_pgbroker.domain.celery_arguments import Call
+from django_pgbroker.domain.celery_credentials import find_in_call, hide_reprs
+from django_pgbroker.domain.redaction import Secrets, active_secrets
+from django_pgbroker.domain.sensitive import list_texts
+from django_pgbroker.runtime.hidden_arguments import find_parameters
+from django_pgbroker.runtime.redaction import redact_fields
+
+#: These loggers add the reprs of a task's arguments, and its traceback, to their records as ``data``.
+_LOGGERS = ("celery.app.trace", "celery.worker.strategy")
+
+
+def watch_call(secrets: Secrets, task: str, args: Sequence[Any] | None, kwargs: Mapping[str, Any] | None) -> Secrets:
+    """Add the credentials of a decoded call. The stored message lacks those of a retry, and a pickle isn't read."""
+    secrets.add_later(partial(_list_texts, Call(task, args or (), kwargs or {})))
+    return secrets
+
+
+def _list_texts(call: Call) -> Iterator[str]:
+    for _, value in find_in_call(call, find_parameters):
+        yield from list_texts(value)
+
+
+def filter_celerys_records() -> None:
+    for name in _LOGGERS:
+        logging.getLogger(name).addFilter(_redact_data)
+
+
+def _redact_data(record: logging.LogRecord) -> bool:
+    if isinstance(data := getattr(record, "data", None), dict):
+        given = {"argsrepr": data.get("args"), "kwargsrepr": data.get("kwargs")}
+        reprs = hide_reprs(str(data.get("name")), given, find_parameters)
+        hidden = data | {name.removesuffix("repr"): text for name, text in reprs.items()}
+        record.data = hidden = redact_fields(hidden) if active_secrets.get() else hidden
+        if record.args is data:
+            record.args = hidden
+    return True

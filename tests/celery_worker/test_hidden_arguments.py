@@ -1,0 +1,20 @@
+"""Celery's own worker keeps a task's credentials out of its output and of the job's history."""
+
+import pytest
+
+from django_pgbroker import JobState
+from django_pgbroker.models import Execution
+from tests.celery_worker.workers import final_state
+
+pytestmark = [pytest.mark.slow, pytest.mark.expects_errors("ValueError", "sign_in")]
+
+
+def test_a_credential_is_redacted_in_errors_and_log_lines(site):
+    secret = "hunter2-" * 2
+    results = [site.send("sign_in", "alice", secret), site.send("sign_in", "alice", kwargs={"password": secret})]
+    worker = site.start()
+
+    assert [final_state(each) for each in results] == [JobState.DEAD] * 2
+    assert Execution.objects.filter(error_message__endswith="refused [redacted]").count() == 4
+    assert secret not in f"{list(Execution.objects.values())}{worker.output}"
+    assert "signing in with [redacted]" in worker.output
