@@ -16,7 +16,6 @@ import psycopg
 from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg import sql
 from psycopg.pq import PipelineStatus, TransactionStatus
-from psycopg.rows import tuple_row
 
 from django_pgbroker.cursor_wrappers import COMMENTS, is_wrapped
 
@@ -116,5 +115,4 @@ def _restoring(connection: psycopg.Connection[Any]) -> Iterator[None]:
 
 
 def _run(connection: psycopg.Connection[Any], text: str) -> psycopg.Cursor[Any]:
-    # With the connection's row factory, this would count as a statement that may set a tenant.
-    return psycopg.Cursor(connection, row_factory=tuple_row).execute(text.encode(), prepare=False)
+    return psycopg.Cursor(connection).execute(text.encode(), prepare=False)

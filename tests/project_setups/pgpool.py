@@ -36,13 +36,14 @@ backend_weight0 = 0
 backend_hostname1 = '{sockets}'
 backend_port1 = {server_port}
 backend_weight1 = 1
+{options}
 """
 
 
 class Pgpool:
     """``address`` has the settings that lead through it. Everything stops when ``cleanup`` closes."""
 
-    def __init__(self, folder, binaries, cleanup):
+    def __init__(self, folder, binaries, cleanup, options=""):
         program = shutil.which("pgpool", path=f"{os.environ.get('PATH', '')}:/usr/sbin")
         if program is None:
             pytest.skip("no pgpool on this machine; install it (apt-get install pgpool2) to run this test")
@@ -58,6 +59,7 @@ class Pgpool:
         self.database = self._direct | self.address
         (configuration := folder / "pgpool.conf").write_text(
             _CONFIGURATION.format(
+                options=options,
                 port=port, folder=folder, sockets=standby.host, primary=self._direct["HOST"], server_port=server.PORT,
                 user=server.SUPERUSER,
             )

@@ -1,6 +1,7 @@
-"""Behind Pgpool-II, the site keeps reading from its standby, and the queue never does."""
+"""Behind Pgpool-II, neither the queue nor a query with ``TENANCY`` reads from the standby."""
 
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, nullcontext, suppress
+from itertools import product
 
 import pytest
 from django.contrib.auth.models import Group
@@ -9,14 +10,13 @@ from django.db import DataError, connection, transaction
 from django_pgbroker import JobState, tenant
 from tests.pgbouncer.conftest import routed_through
 from tests.row_level_security.roles import run_sql
+from tests.tenant_context.conftest import SETTING, read_setting
 from tests.worker.handlers import declare
 from tests.worker_processes.processes import ManageProcess
 
 __all__ = ["declare"]
 
 pytestmark = pytest.mark.drill
-
-STATE = "select current_setting('transaction_read_only') = 'on', current_setting('pgbroker.tenant')"
 
 
 @pytest.fixture
@@ -37,15 +37,26 @@ def test_a_nested_atomic_block_rolls_back(pgpool, settings, is_shared):
         assert [each.name for each in Group.objects.all()] == ["kept"]
 
 
+@pytest.mark.parametrize("options", ["", "statement_level_load_balance = on", "disable_load_balance_on_write = off"])
 @pytest.mark.parametrize("binds_on_server", [False, True])
-def test_reads_without_a_tenant_go_to_the_standby_and_see_no_tenant(pgpool, binds_on_server):
-    connection.settings_dict["OPTIONS"] = {"server_side_binding": binds_on_server}
-    for _ in range(40):  # More than Pgpool-II has processes. It announces another ID when it reuses a session.
-        run_sql("set pgbroker.tenant = 'left over'")
-        with tenant("acme"):
-            assert run_sql(STATE)[0][1] == "acme"
-        assert run_sql(STATE) == [(True, "")]
-        connection.close()
+def test_a_read_has_only_its_own_tenant(start_pgpool, settings, options, binds_on_server):
+    def copy():
+        with connection.cursor() as cursor, cursor.copy(f"copy ({SETTING}) to stdout") as rows:
+            return [*rows.rows()].pop()[0]
+
+    def stream():
+        with connection.cursor() as cursor:
+            return [*cursor.stream(SETTING)].pop()[0]
+
+    settings.PGBROKER = {"TENANCY": True}
+    with ExitStack() as cleanup, routed_through(start_pgpool(cleanup, options)):
+        connection.settings_dict["OPTIONS"] = {"server_side_binding": binds_on_server}
+        for read, block in product([read_setting, copy, stream], [nullcontext, transaction.atomic]):
+            run_sql("set pgbroker.tenant = 'left over'")
+            with tenant("acme"), block():
+                assert read() == "acme", (read, block)
+            with block():
+                assert read() == "", (read, block)
 
 
 def test_jobs_run_while_the_standby_is_behind(pgpool, declare):

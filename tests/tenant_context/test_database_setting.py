@@ -3,7 +3,6 @@
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from itertools import product
-from unittest.mock import Mock
 
 import psycopg
 import pytest
@@ -16,10 +15,13 @@ from psycopg import sql
 from django_pgbroker import tenant
 from django_pgbroker.jit import without_jit
 from django_pgbroker.models import Job
-from django_pgbroker.runtime.db import tenant_sessions
+from django_pgbroker.runtime.db import tenant_cursors
 from tests.known_bugs.test_unsafe_names import HOSTILE
+from tests.pgbouncer.conftest import start_bouncer
 from tests.row_level_security.roles import run_sql
 from tests.tenant_context.conftest import SETTING, read_setting
+
+__all__ = ["start_bouncer"]
 
 pytestmark = pytest.mark.oldest
 
@@ -27,22 +29,20 @@ OPTIONS = {
     "default": {},
     "server binding": {"server_side_binding": True, "prepare_threshold": 0},
     "pool": {"pool": {"min_size": 1, "max_size": 1}},
-    "shared": {},
-    "shared, server binding": {"server_side_binding": True},
+    "pgbouncer": {},
+    "pgbouncer, server binding": {"server_side_binding": True},
 }
-
-only_own_sessions = pytest.mark.parametrize(
-    "wrapper", [each for each in OPTIONS if "shared" not in each], indirect=True
-)
 
 
 @pytest.fixture(params=OPTIONS)
-def wrapper(request, settings):
-    if "shared" in request.param:
-        settings.PGBROKER = {**settings.PGBROKER, "TRANSACTION_POOLER": True}
+def wrapper(request):
     original = connections["default"]
     options = {**original.settings_dict["OPTIONS"], **OPTIONS[request.param]}
-    connections["default"] = own = type(original)({**original.settings_dict, "CONN_MAX_AGE": 0, "OPTIONS": options})
+    database = {**original.settings_dict, "CONN_MAX_AGE": 0, "OPTIONS": options}
+    if "pgbouncer" in request.param:  # With one server, each transaction gets what the previous one has left.
+        bouncer = request.getfixturevalue("start_bouncer")(1)
+        database |= {key: bouncer.database[key] for key in ("HOST", "PORT")}
+    connections["default"] = own = type(original)(database)
     own.ensure_connection()
     yield own
     own.close()
@@ -165,7 +165,7 @@ def test_a_procedure_without_a_tenant_can_commit(wrapper, left_over):
 
 
 def test_an_unknown_command_that_refuses_transactions_still_works(wrapper, monkeypatch):
-    monkeypatch.setattr(tenant_sessions, "reads_no_rows", lambda text: False)
+    monkeypatch.setattr(tenant_cursors, "reads_no_rows", lambda text: False)
     assert wrapper.cursor().execute("vacuum pg_am").statusmessage == "VACUUM"
 
 
@@ -204,6 +204,16 @@ def functions(wrapper):
     """,
         prepare=False,
     )
+
+
+def read_last(text):
+    """Run several statements, and return the value of the last. Only the caller's statements may have results."""
+    cursor = connection.connection.execute(text, prepare=False)
+    for _ in range(text.count(";")):
+        assert cursor.nextset()
+    [value] = cursor.fetchone()
+    assert not cursor.nextset()
+    return value
 
 
 def read_seen():
@@ -287,6 +297,7 @@ def test_a_commit_inside_a_string_ends_the_transactions_tenant(wrapper, function
         assert read_seen() == ""
 
 
+@pytest.mark.parametrize("wrapper", [each for each in OPTIONS if "pgbouncer" not in each], indirect=True)
 def test_a_value_from_the_login_is_ignored_after_a_reset(wrapper):
     wrapper.close()
     wrapper.close_pool()
@@ -296,6 +307,7 @@ def test_a_value_from_the_login_is_ignored_after_a_reset(wrapper):
             assert read_setting() == ""
             run_sql("reset all")
             assert read_setting() == ""
+            assert read_last(f"reset all; {SETTING}") == ""
 
 
 @pytest.mark.parametrize("block", BLOCKS)
@@ -323,11 +335,11 @@ def test_a_value_that_was_set_unnoticed_does_not_reach_the_next_request(wrapper,
 
 
 @pytest.mark.parametrize("block", BLOCKS[1:])
-def test_a_function_can_set_the_tenant_of_a_transaction(functions, left_over, block):
+def test_a_transaction_keeps_the_tenant_that_it_states(functions, left_over, block):
     for _ in range(2):
         with block():
             assert read_seen() == ""
-            run_sql("select pg_temp.act_as(true)")
+            run_sql("set local pgbroker.tenant = 'globex'")
             run_sql("savepoint nested")
             run_sql("rollback work to savepoint nested")
             run_sql("do $$ begin perform 'a; commit'; end $$")
@@ -354,21 +366,63 @@ def test_one_string_can_begin_a_transaction_and_set_its_tenant(wrapper, function
     assert read_seen() == ""
 
 
-@only_own_sessions
+@pytest.mark.parametrize("block", BLOCKS[1:])
+def test_a_stated_tenant_ends_with_its_transaction(functions, block):
+    for value in ("'globex', true", "'globex', false"):
+        with block():
+            run_sql(f"select set_config('pgbroker.tenant', {value})")
+        with block():
+            assert read_seen() == ""
+
+
+def test_a_stated_tenant_does_not_bring_back_an_active_one(functions):
+    with transaction.atomic():
+        run_sql("set local pgbroker.tenant = 'globex'")
+        with tenant("acme"):
+            read_seen()
+        with transaction.atomic():
+            run_sql("set local pgbroker.tenant = 'globex'")
+            transaction.set_rollback(True)
+        assert read_seen() == ""
+
+
+@pytest.mark.parametrize("ending", ["commit", "/* done */ END", "rollback", "commit and chain", "abort; begin"])
+@pytest.mark.parametrize("name", ["", "globex"])
+def test_the_rest_of_a_string_ignores_the_sessions_values(left_over, ending, name):
+    with tenant(name) if name else nullcontext():
+        run_sql("begin")
+        assert read_last(f"select 'commit'; {ending}; {SETTING}") == name
+        run_sql("rollback")
+
+
+def test_a_string_that_ends_a_failed_transaction_ignores_the_sessions_values(left_over):
+    run_sql("begin")
+    with pytest.raises(DataError):
+        run_sql("select 1 / 0")
+    assert read_last(f"rollback; {BOTH}") == ""
+
+
 @pytest.mark.parametrize("block", [nullcontext, transaction.atomic])
-def test_the_projects_queries_stay_as_they_are(wrapper, block):
+def test_a_pipeline_does_not_carry_a_tenant_to_a_later_read(wrapper, block):
+    raw = wrapper.connection
+    with block(), raw.pipeline():
+        raw.execute("select 1")
+        with tenant("acme"):
+            assert read_setting() == "acme"
+        assert read_setting() == ""
+
+
+def test_locks_can_precede_the_isolation_level(left_over):
+    with transaction.atomic():
+        run_sql("lock table auth_group")
+        run_sql("lock table auth_user")
+        assert read_last(f"set transaction isolation level repeatable read; {BOTH}") == ""
+
+
+@pytest.mark.parametrize("block", [nullcontext, transaction.atomic])
+def test_the_query_log_has_the_projects_sql(wrapper, block):
     with block(), CaptureQueriesContext(wrapper) as captured:
         Group.objects.filter(name="x").update(name="y")
         Group.objects.count()
         Job.objects.count()
-        assert run_sql("SELECT current_query()") == [("SELECT current_query()",)]
-    assert [each["sql"].split()[0] for each in captured] == ["UPDATE", "SELECT", "SELECT", "SELECT"]
-
-
-@only_own_sessions
-def test_reads_clear_the_session_only_once(wrapper, monkeypatch):
-    Group.objects.count()
-    monkeypatch.setattr(tenant_sessions, "read_process_id", clear := Mock(wraps=tenant_sessions.read_process_id))
-    for _ in range(2):
-        assert not Group.objects.filter(id__in=[1, 2], name__iexact="x").exclude(permissions__codename="y").count()
-    assert not clear.called
+    assert [each["sql"].split()[0] for each in captured] == ["UPDATE", "SELECT", "SELECT"]

@@ -12,7 +12,7 @@
 - ``django_connections`` inspects and resets them, ``interruptions`` ends a running statement, and ``forks`` keeps them
   out of child processes.
 - ``local_settings`` sends settings with each query. ``tenant_cursors`` uses that for the tenant, and ``session_limits``
-  for a job's timeouts if ``shared_sessions`` finds a pooler. ``tenant_sessions`` clears a tenant that was left behind.
+  for a job's timeouts if ``shared_sessions`` finds a pooler.
 - ``second_connections`` borrows another one, for a write that must commit outside the caller's transaction.
 - ``refusals`` recognizes a database that refuses work for now, and ``alias_users`` knows which job types need it.
 

@@ -6,15 +6,15 @@ statement, because a rollback to a savepoint restores older values.
 
 import re
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext
-from functools import cache
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from functools import cache, lru_cache
+from itertools import pairwise
 from typing import Any
 
 import psycopg
 from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg import sql
 from psycopg.pq import PipelineStatus, TransactionStatus
-from psycopg.rows import tuple_row
 
 from django_pgbroker.cursor_wrappers import COMMENTS
 
@@ -32,6 +32,13 @@ _READS_NO_ROWS = re.compile(
 _BEGINS = re.compile(COMMENTS + r"(?:begin|start)\b", re.IGNORECASE | re.DOTALL)
 _QUOTED = re.compile(r"""\b[eE]'(?:[^'\\]|\\.|'')*+'|'[^']*'|"[^"]*"|(\$\w*\$).*?\1|--[^\n]*|/\*.*?\*/""", re.DOTALL)
 
+#: A statement that undoes local settings, if another follows it in the string, and its command tags.
+_UNDOING = re.compile(r"(?:^|(?<=;))\s*(?:commit|end|rollback|abort|reset)\b[^;]*;(?=[\s;]*[^\s;])", re.IGNORECASE)
+_UNDOING_TAGS = ("COMMIT", "ROLLBACK", "RESET")
+
+#: Ends the statements of a source if the query needs to begin a transaction itself.
+COMMIT = "commit; "
+
 _sources: list[Source] = []
 
 
@@ -43,16 +50,19 @@ def reads_no_rows(text: str) -> bool:
     return bool(_READS_NO_ROWS.fullmatch(text))
 
 
-def begins_transaction(text: str) -> bool:
-    return bool(_BEGINS.match(text))
+def has_one_statement(text: str) -> bool:
+    return ";" not in _blank_quotes(text).rstrip("; \t\r\n")
 
 
-def split_statements(text: str) -> list[str]:
-    """Split at the semicolons outside quotes and comments. Those inside are dropped."""
-    if ";" not in text:
-        return [text]
-    parts = _QUOTED.sub(lambda found: found[0].replace(";", ""), text).split(";")
-    return [each for each in parts if not re.fullmatch(COMMENTS, each, re.DOTALL)]
+def _blank_quotes(text: str) -> str:
+    """Replace literals, quoted names and comments with as many spaces."""
+    return _QUOTED.sub(lambda found: " " * len(found[0]), text)
+
+
+@lru_cache(maxsize=16)  # An enqueue repeats one string of several statements.
+def _split_after_undoing(text: str) -> list[str]:
+    ends = [found.end() for found in _UNDOING.finditer(_blank_quotes(text))]
+    return [text[start:end] for start, end in pairwise([0, *ends, len(text)])]
 
 
 def runs_alone(connection: psycopg.Connection[Any]) -> bool:
@@ -68,10 +78,6 @@ def send_local_settings(wrapper: BaseDatabaseWrapper) -> None:
         wrapper.execute_wrappers.insert(0, _execute_named)
 
 
-def bypasses_sources(cursor: psycopg.Cursor[Any]) -> bool:
-    return not isinstance(cursor, _Cursor)
-
-
 @cache
 def with_local_settings(factory: type) -> type:
     """Return a subclass of a cursor class that sends the settings."""
@@ -81,42 +87,55 @@ def with_local_settings(factory: type) -> type:
 class _Cursor:
     """A mixin for psycopg's cursors. Django's execute wrappers would miss ``copy()`` and ``callproc()``."""
 
+    #: How many of our results follow that of each statement in ``_UNDOING``.
+    _repeated = 0
+
     def execute(self: Any, query: Any, params: Any = None, **options: Any) -> Any:
         execute, connection = super().execute, self.connection  # type: ignore[misc]
-        statements = _list_statements(connection, query)
-        if not statements:
+        text = _read_text(connection, query)
+        statements, self._repeated = _ask_sources(connection, text), 0
+        prefix = "".join(statements)
+        escaped = prefix if params is None else prefix.replace("%", "%%")
+        if statements and ";" in text and len(parts := _split_after_undoing(text)) > 1:
+            query = text = escaped.join(parts)
+            self._repeated = len(statements)
+        if not statements or _has_failed(connection):
             return execute(query, params, **options)
-        is_pipelined = connection.pgconn.pipeline_status != PipelineStatus.OFF
         # A BEGIN only gets settings if its string has more statements, so it can have these too.
-        can_combine = isinstance(query, str) and (isinstance(self, psycopg.ClientCursor) or begins_transaction(query))
+        can_combine = text and (isinstance(self, psycopg.ClientCursor) or _BEGINS.match(text))
         try:
-            if is_pipelined or not can_combine:
+            if not can_combine or _is_pipelined(connection) or COMMIT in statements:
                 with _running_first(connection, statements):
                     return execute(query, params, **options)
             # Statements in one string share a round trip and a transaction.
-            prefix = "".join(statements)
-            execute((prefix if params is None else prefix.replace("%", "%%")) + query, params, **options)
+            execute(escaped + text, params, **options)
         except psycopg.errors.ActiveSqlTransaction:
             # A command that refuses to run in a transaction, such as one of an extension. It has done nothing yet.
-            if not runs_alone(connection) or len(split_statements(_read_text(connection, query))) > 1:
+            if not (runs_alone(connection) and has_one_statement(text)):
                 raise
             return execute(query, params, **options)
+        _hide_from_query_log(self, prefix)
         for _ in statements:
             self.nextset()
         return self
 
+    def nextset(self: Any) -> Any:
+        for _ in range(self._repeated if self._repeated and self.statusmessage in _UNDOING_TAGS else 0):
+            super().nextset()  # type: ignore[misc]
+        return super().nextset()  # type: ignore[misc]
+
     def executemany(self: Any, query: Any, *args: Any, **options: Any) -> Any:
-        with _running_first(self.connection, _list_statements(self.connection, query)):
+        with _with_settings(self.connection, query):
             return super().executemany(query, *args, **options)  # type: ignore[misc]
 
     def stream(self: Any, query: Any, *args: Any, **options: Any) -> Iterator[Any]:
-        with _running_first(self.connection, _list_statements(self.connection, query)):
+        with _with_settings(self.connection, query):
             yield from super().stream(query, *args, **options)  # type: ignore[misc]
 
     @contextmanager
     def copy(self: Any, statement: Any, *args: Any, **options: Any) -> Iterator[Any]:
         with (
-            _running_first(self.connection, _list_statements(self.connection, statement)),
+            _with_settings(self.connection, statement),
             super().copy(statement, *args, **options) as copy,  # type: ignore[misc]
         ):
             yield copy
@@ -124,38 +143,54 @@ class _Cursor:
 
 def _execute_named(execute: Callable[..., Any], query: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
     """Send the settings for server-side cursors, which ``QuerySet.iterator()`` creates without the cursor factory."""
-    wrapper = context["connection"]
     if not getattr(context["cursor"], "name", None):
-        raw = context["cursor"].connection
-        if len(wrapper.execute_wrappers) > 1 and raw.pgconn.transaction_status == TransactionStatus.IDLE:
-            # Another wrapper may begin the transaction on a cursor of its own, so show the sources that none is open.
-            with wrapper.wrap_database_errors:
-                _list_statements(raw, "")
         return execute(query, params, many, context)
-    with wrapper.wrap_database_errors, _running_first(wrapper.connection, _list_statements(wrapper.connection, query)):
+    wrapper = context["connection"]
+    with wrapper.wrap_database_errors, _with_settings(wrapper.connection, query):
         return execute(query, params, many, context)
 
 
-def _list_statements(connection: psycopg.Connection[Any], query: Any) -> tuple[str, ...]:
-    """Return the statements that must run before ``query``, in its transaction."""
+def _with_settings(connection: psycopg.Connection[Any], query: Any) -> AbstractContextManager[None]:
+    statements = () if _has_failed(connection) else _ask_sources(connection, _read_text(connection, query))
+    return _running_first(connection, statements)
+
+
+def _ask_sources(connection: psycopg.Connection[Any], text: str) -> tuple[str, ...]:
     statements: tuple[str, ...] = ()
-    text = _read_text(connection, query)
     for source in _sources:
         statements += source(connection, text)
-    # A failed transaction would refuse them, but the sources must see its rollback.
-    return () if connection.pgconn.transaction_status == TransactionStatus.INERROR else statements
+    return statements
+
+
+def _has_failed(connection: psycopg.Connection[Any]) -> bool:
+    """Return whether the transaction refuses everything but its rollback."""
+    return connection.pgconn.transaction_status == TransactionStatus.INERROR
+
+
+def _is_pipelined(connection: psycopg.Connection[Any]) -> bool:
+    return connection.pgconn.pipeline_status != PipelineStatus.OFF
+
+
+def _hide_from_query_log(cursor: Any, prefix: str) -> None:
+    """Django reads ``connection.queries`` from the cursor, and projects' tests expect their own SQL there."""
+    cursor._query.query = cursor._query.query.removeprefix(prefix.encode())
 
 
 def _read_text(connection: psycopg.Connection[Any], query: Any) -> str:
+    """A template string has no text until psycopg has processed it."""
+    if isinstance(query, str):
+        return query
     if isinstance(query, sql.Composable):
         return query.as_string(connection)
-    return query.decode(errors="replace") if isinstance(query, bytes) else str(query)
+    return query.decode(connection.info.encoding) if isinstance(query, bytes) else ""
 
 
 @contextmanager
 def _running_first(connection: psycopg.Connection[Any], statements: tuple[str, ...]) -> Iterator[None]:
-    is_pipelined = connection.pgconn.pipeline_status != PipelineStatus.OFF
-    with connection.transaction() if statements and runs_alone(connection) else nullcontext():
-        for each in statements if is_pipelined or not statements else ["".join(statements)]:
-            psycopg.Cursor(connection, row_factory=tuple_row).execute(each, prepare=False)
+    # Either keeps a pooler from changing the session in between.
+    together = connection.pipeline if COMMIT in statements else connection.transaction
+    with together() if statements and runs_alone(connection) else nullcontext():
+        # Pgpool-II would send a string of several only to the primary, although its standby may get the query.
+        for each in statements:
+            psycopg.Cursor(connection).execute(each, prepare=False)
         yield
