@@ -40,7 +40,6 @@ PROCESS_JOB = "django_pgbroker.bench.process_job"
 #: The built-in middleware that the ``middleware`` benchmark enables.
 BUILT_IN_MIDDLEWARE = [
     "django_pgbroker.middleware.LoggingMiddleware",
-    "django_pgbroker.middleware.ConnectionHygieneMiddleware",
     "django_pgbroker.middleware.LocaleMiddleware",
 ]
 

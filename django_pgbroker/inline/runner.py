@@ -39,6 +39,8 @@ MAX_REPEATS = 10_000
 _worker_environment = lazy_function("django_pgbroker.testing.isolation.worker_environment")
 _simulate_autocommit = lazy_function("django_pgbroker.testing.savepoints.simulate_autocommit")
 
+_preserve_settings = lazy_function("django_pgbroker.testing.isolation.preserve_settings")
+
 _tokens = count(1)
 _current: ContextVar["Runner | None"] = ContextVar("pgbroker_inline_runner", default=None)
 
@@ -197,12 +199,14 @@ def _fits_chunk(jobs: Sequence[Job], other: Job) -> bool:
 
 @contextmanager
 def _hiding_open_transactions() -> Iterator[None]:
-    """Protect the caller's connections from the executor, which discards those that have an open transaction."""
+    """Protect the caller's connections from the handler's ``SET``, and from the executor, which ends transactions."""
     wrappers = connections.all(initialized_only=True)
     with ExitStack() as stack:
         if any(is_test_case_block(block) for each in wrappers for block in atomic_blocks(each)):
             stack.enter_context(_worker_environment())
         for wrapper in wrappers:
+            if wrapper.vendor == "postgresql" and wrapper.connection is not None:
+                stack.enter_context(_preserve_settings(wrapper))
             if restore := leave_tenant_schema(wrapper):
                 stack.callback(restore)
             if wrapper.in_atomic_block:

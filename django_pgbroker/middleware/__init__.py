@@ -1,7 +1,6 @@
 """Job middleware for ``PGBROKER["MIDDLEWARE"]``, a logging filter, and ``TenantMiddleware`` for web requests."""
 
 from django_pgbroker.middleware.around import AroundMiddleware
-from django_pgbroker.middleware.connection_hygiene import ConnectionHygieneMiddleware
 from django_pgbroker.middleware.locale import LocaleMiddleware
 from django_pgbroker.middleware.log_filter import ContextLogFilter
 from django_pgbroker.middleware.logging import LoggingMiddleware
@@ -9,7 +8,6 @@ from django_pgbroker.middleware.tenant import TenantMiddleware
 
 __all__ = [
     "AroundMiddleware",
-    "ConnectionHygieneMiddleware",
     "ContextLogFilter",
     "LocaleMiddleware",
     "LoggingMiddleware",

@@ -31,7 +31,7 @@ def worker_environment() -> Iterator[None]:
         stack.enter_context(timezone.override(None))
         for wrapper in wrappers:
             if wrapper.vendor == "postgresql":
-                stack.enter_context(_preserve_settings(wrapper))
+                stack.enter_context(preserve_settings(wrapper))
             if restore := leave_tenant_schema(wrapper):
                 stack.callback(restore)
         for wrapper in in_transaction:
@@ -41,7 +41,7 @@ def worker_environment() -> Iterator[None]:
 
 
 @contextmanager
-def _preserve_settings(wrapper: BaseDatabaseWrapper) -> Iterator[None]:
+def preserve_settings(wrapper: BaseDatabaseWrapper) -> Iterator[None]:
     """Undo SET, and also SET LOCAL, which outlives a savepoint."""
     raw = wrapper.connection
     before = raw.execute(_READ_SETTINGS).fetchall()

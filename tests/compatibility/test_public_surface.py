@@ -20,6 +20,9 @@ pytestmark = pytest.mark.slow
 
 SNAPSHOTS = Path(__file__).with_name("public_surface")
 
+#: Removed on purpose. The upgrade page has the step for each.
+REMOVED = ("ConnectionHygieneMiddleware",)
+
 
 def read_surface(shop, billing, harness):
     log = shop.run("shop migrate populate hold")
@@ -47,7 +50,7 @@ def breaking_changes(released, current):
     """Return the lines that were removed, and the new requirements of released functions and commands."""
     removed = [f"removed: {line}" for line in released - current if " requires " not in line]
     required = [f"added: {line}" for line in current - released if line.partition(" requires ")[0] in released]
-    return sorted(removed + required)
+    return sorted(line for line in removed + required if not any(name in line for name in REMOVED))
 
 
 def test_the_released_surfaces_are_intact(shop, billing, owner_crew, releases):

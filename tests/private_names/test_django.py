@@ -125,7 +125,7 @@ def test_connection_pools_are_djangos_own_dictionary(pooled):
 
 def test_a_pool_calls_the_added_check(pooled, monkeypatch):
     checked = []
-    monkeypatch.setattr(hygiene, "_check_pooled", lambda _pool, raw: checked.append(raw))
+    monkeypatch.setattr(hygiene, "_check_pooled", lambda *args: checked.append(args[-1]))
     hygiene.check_pooled_connections()
     pooled.ensure_connection()
     assert checked == [pooled.connection]

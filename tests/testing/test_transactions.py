@@ -144,10 +144,7 @@ def test_an_atomic_job_runs_under_repeatable_read(transactional_db):
 
 
 @both_kinds
-@pytest.mark.parametrize("middleware", [[], ["django_pgbroker.middleware.ConnectionHygieneMiddleware"]])
-def test_settings_do_not_leak(settings, middleware):
-    settings.PGBROKER = {"MIDDLEWARE": middleware}
-
+def test_settings_do_not_leak():
     @job("t.set", atomic=True, timeout=60, lock_timeout=40)
     def change():
         query("set enable_sort = off; set local enable_seqscan = off")

@@ -6,7 +6,6 @@ from zoneinfo import ZoneInfo
 
 import pytest
 from django.core.checks import run_checks
-from django.db import connection
 from django.utils import timezone, translation
 
 from django_pgbroker import current_job
@@ -16,7 +15,6 @@ from django_pgbroker.middleware import ContextLogFilter
 from django_pgbroker.models import DeadLetter, Execution, JobPayload, Worker
 from django_pgbroker.operations.queries.job_logs import read_records
 from django_pgbroker.registry import JobType
-from django_pgbroker.runtime.db import shared_sessions
 from django_pgbroker.worker.handlers.middleware import load_chain
 from tests.messages import mentioning
 from tests.worker import middleware
@@ -228,79 +226,6 @@ def test_locale_middleware_restores_language_and_time_zone(declare, run_until_em
     assert (usual.result(), after.result()) == (defaults, defaults)
 
 
-def test_connection_hygiene_middleware_resets_session_settings(declare, run_until_empty, use):
-    def query(text):
-        with connection.cursor() as cursor:
-            cursor.execute(text)
-            return cursor.fetchone()[0]
-
-    @declare()
-    def spoil():
-        query("select set_config('work_mem', '7MB', false)")
-        return query("select set_config('timezone', 'Asia/Tokyo', false)")
-
-    @declare()
-    def look():
-        return [query("show work_mem"), query("show timezone"), query("select pg_backend_pid()")]
-
-    spoil.enqueue()
-    spoilt = look.enqueue()
-    run_until_empty(concurrency=1, types=("tests.*",))
-    assert spoilt.result()[:2] == ["7MB", "Asia/Tokyo"]
-
-    use(BUILT_IN + "ConnectionHygieneMiddleware")
-    before = look.enqueue()
-    spoil.enqueue()
-    after = look.enqueue()
-    run_until_empty(concurrency=1, types=("tests.*",))
-    assert before.result() == after.result()
-    assert after.result()[:2] != ["7MB", "Asia/Tokyo"]
-    assert after.result()[1] == "UTC"
-
-
-@pytest.mark.parametrize("atomic", [False, True])
-def test_connection_hygiene_middleware_ends_the_session_state(declare, run_until_empty, use, monkeypatch, atomic):
-    monkeypatch.setattr(shared_sessions, "_RESETTABLE_ENGINES", [connection.settings_dict["ENGINE"]])
-    use(BUILT_IN + "ConnectionHygieneMiddleware")
-
-    @declare(atomic=atomic)
-    def spoil():
-        with connection.cursor() as cursor:
-            cursor.execute(
-                "select pg_backend_pid(), current_user = session_user, to_regclass('pg_temp.scratch') is null, "
-                "not exists (select from pg_locks where locktype = 'advisory' and pid = pg_backend_pid() and objid = 7)"
-            )
-            found = list(cursor.fetchone())
-            cursor.execute("create temp table scratch (); select pg_advisory_lock(7)")
-            if not atomic:  # The role could not complete the job.
-                cursor.execute("set role pg_monitor")
-        return found
-
-    first, second = spoil.enqueue(), spoil.enqueue()
-    run_until_empty(concurrency=1, types=("tests.*",))
-
-    assert second.result() == first.result()
-
-
-def test_connection_hygiene_middleware_can_undo_only_set(declare, run_until_empty, use, monkeypatch):
-    monkeypatch.setattr(shared_sessions, "_RESETTABLE_ENGINES", [connection.settings_dict["ENGINE"]])
-    monkeypatch.setattr(BUILT_IN + "ConnectionHygieneMiddleware.resets_only_settings", True)
-    use(BUILT_IN + "ConnectionHygieneMiddleware")
-
-    @declare()
-    def spoil():
-        with connection.cursor() as cursor:
-            cursor.execute("select to_regclass('pg_temp.scratch') is not null, current_setting('work_mem') = '7MB'")
-            found = list(cursor.fetchone())
-            cursor.execute("create temp table if not exists scratch (); set work_mem = '7MB'")
-        return found
-
-    _, second = spoil.enqueue(), spoil.enqueue()
-    run_until_empty(concurrency=1, types=("tests.*",))
-
-    assert second.result() == [True, False]
-
-
 def test_logging_middleware_logs_start_and_finish_with_job_id(declare, run_until_empty, use, caplog):
     use(BUILT_IN + "LoggingMiddleware")
 
@@ -362,7 +287,7 @@ def test_context_logger_and_log_filter_add_job_fields(declare, run_until_empty, 
 
 
 def test_middleware_chain_is_awaited_on_event_loop(use):
-    use("both", BUILT_IN + "LocaleMiddleware", BUILT_IN + "LoggingMiddleware", BUILT_IN + "ConnectionHygieneMiddleware")
+    use("both", BUILT_IN + "LocaleMiddleware", BUILT_IN + "LoggingMiddleware")
 
     async def fetch(ctx, number: int):
         return [number, ctx.id, translation.get_language()]

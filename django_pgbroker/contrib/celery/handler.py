@@ -1,7 +1,7 @@
 """The job handler that runs a task through Celery's tracer, and turns the task's state into the job's outcome."""
 
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from functools import cache, partial
 from typing import Any, NoReturn
@@ -33,7 +33,6 @@ from django_pgbroker.contrib.celery.retries import (
     save_retry,
 )
 from django_pgbroker.contrib.celery.revocations import is_revoked
-from django_pgbroker.contrib.celery.sessions import ending_sessions
 from django_pgbroker.contrib.celery.time_limits import enforce_time_limits
 from django_pgbroker.contrib.celery.worker_signals import Sender
 from django_pgbroker.domain.directives import Cancel, Retry, Snooze
@@ -70,9 +69,7 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
 
     hold_message.set(hold)
     try:
-        # Without a worker, as in tests, the sessions are the caller's.
-        with ending_sessions() if ctx._worker_id else nullcontext():
-            info, failure, text = _trace(ctx, request)
+        info, failure, text = _trace(ctx, request)
     finally:
         hold_message.set(None)
 

@@ -1,4 +1,4 @@
-"""Inspect, reset and discard Django's connections, whatever their vendor."""
+"""Inspect and discard Django's connections, whatever their vendor."""
 
 import select
 from collections.abc import Callable
@@ -10,12 +10,9 @@ import psycopg
 from django.conf import settings
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.backends.signals import connection_created
-from psycopg import sql
 from psycopg.pq import TransactionStatus
 
 from django_pgbroker.store.errors import is_read_only
-from django_pgbroker.store.gateway import autocommit
 
 #: Connections in a test's transaction, on which ``testing.savepoints`` simulates autocommit.
 simulated: set[BaseDatabaseWrapper] = set()
@@ -38,13 +35,13 @@ def has_open_transaction(wrapper: BaseDatabaseWrapper) -> bool:
     return transaction_status(wrapper) not in (None, TransactionStatus.IDLE, TransactionStatus.UNKNOWN)
 
 
-def is_readable(connection: psycopg.Connection[Any]) -> bool:
+def is_readable(connection: psycopg.Connection[Any], wait_seconds: float = 0) -> bool:
     """Return whether the socket is readable, which for an idle connection means that the server has closed it."""
     if not hasattr(select, "poll"):  # Windows, which can send Celery tasks.
-        return bool(select.select([connection.fileno()], [], [], 0)[0])
+        return bool(select.select([connection.fileno()], [], [], wait_seconds)[0])
     poll = select.poll()
     poll.register(connection.fileno(), select.POLLIN)
-    return bool(poll.poll(0))
+    return bool(poll.poll(wait_seconds * 1000))
 
 
 def roll_back_read_transaction(wrapper: BaseDatabaseWrapper) -> None:
@@ -60,27 +57,6 @@ def roll_back_read_transaction(wrapper: BaseDatabaseWrapper) -> None:
             should_roll_back = is_open and wrapper.connection.execute(query).fetchone() == (None,)
         if should_roll_back:
             wrapper.rollback()
-
-
-def reset_session(wrapper: BaseDatabaseWrapper, statement: str = "reset all") -> None:
-    """Give a PostgreSQL connection the settings of a new one. Does nothing if a transaction is open."""
-    roll_back_read_transaction(wrapper)
-    if has_open_transaction(wrapper):
-        return
-    with autocommit(wrapper):
-        wrapper.connection.execute(statement, prepare=False)
-        # Not ensure_timezone(), which closes the pool. init_connection_state() skips the zone of a pooled connection.
-        zone = wrapper.connection.info.parameter_status("TimeZone")
-        if getattr(wrapper, "pool", None) and zone != wrapper.timezone_name:
-            wrapper.connection.execute("select set_config('TimeZone', %s, false)", [wrapper.timezone_name])
-        wrapper.init_connection_state()
-        connection_created.send(sender=wrapper.__class__, connection=wrapper)
-
-
-def with_assumed_role(wrapper: BaseDatabaseWrapper, statement: str) -> str:
-    """Extend a statement that resets the role. Django doesn't set the role of a pooled connection again."""
-    role = wrapper.settings_dict["OPTIONS"].get("assume_role")
-    return f"{statement}; set role {sql.quote(role)}" if role else statement
 
 
 def extend_cursors(wrapper: BaseDatabaseWrapper, mixin: type) -> None:

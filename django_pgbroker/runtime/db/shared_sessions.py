@@ -10,25 +10,22 @@ from psycopg.pq import TransactionStatus
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.runtime.db.connections import find_pooler
-from django_pgbroker.runtime.db.django_connections import transaction_status
 from django_pgbroker.runtime.db.poolers import Pooler, is_direct
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.sessions import ConnectionLimit, find_connection_limits
 
-#: Other backends may set up a session in ways that only reconnecting repeats.
-_RESETTABLE_ENGINES = ("django.db.backends.postgresql", "django.contrib.gis.db.backends.postgis")
-
 _poolers: WeakKeyDictionary[Any, Pooler] = WeakKeyDictionary()
 
 
-def read_pooler(wrapper: BaseDatabaseWrapper) -> Pooler:
-    """Return the pooler of a PostgreSQL connection. The first call for a connection runs a query."""
+def read_pooler(wrapper: BaseDatabaseWrapper, raw: Any = None) -> Pooler:
+    """Return the pooler of a PostgreSQL connection, or of ``raw`` from its pool. The first call runs a query."""
     if (declared := get_settings().declared_pooler(wrapper.alias)) is not None:
         return Pooler.TRANSACTION if declared else Pooler.NONE
-    wrapper.ensure_connection()
-    raw = wrapper.connection
+    if raw is None:
+        wrapper.ensure_connection()
+        raw = wrapper.connection
     if raw not in _poolers:
-        if transaction_status(wrapper) not in (TransactionStatus.IDLE, TransactionStatus.INTRANS):
+        if raw.pgconn.transaction_status not in (TransactionStatus.IDLE, TransactionStatus.INTRANS):
             return Pooler.UNKNOWN
         with wrapper.wrap_database_errors:
             _poolers[raw] = find_pooler(wrapper.alias, raw)
@@ -46,11 +43,6 @@ def is_proxied(wrapper: BaseDatabaseWrapper) -> bool:
     wrapper.ensure_connection()
     with wrapper.wrap_database_errors:
         return not is_direct(wrapper.connection)
-
-
-def can_reset_fully(wrapper: BaseDatabaseWrapper) -> bool:
-    """Return whether more than the settings can be reset. Behind a pooler, the session may be another client's."""
-    return wrapper.settings_dict["ENGINE"] in _RESETTABLE_ENGINES and not is_shared(wrapper)
 
 
 def read_limits(alias: str) -> tuple[Pooler, Sequence[ConnectionLimit]]:

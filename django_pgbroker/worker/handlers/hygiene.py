@@ -1,7 +1,6 @@
 """Keep Django's connections usable from job to job, also when a handler leaves a transaction open or forks.
 
-Connections stay open between jobs regardless of ``CONN_MAX_AGE``, until their thread has been idle for a while. The
-checks run no query on PostgreSQL.
+Connections stay open between jobs until their thread has been idle for a while, and ``job_sessions`` resets them.
 """
 
 import os
@@ -10,9 +9,11 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Any
+from weakref import ref
 
 import psycopg
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext
@@ -32,6 +33,7 @@ from django_pgbroker.runtime.db.django_connections import (
     transaction_status,
 )
 from django_pgbroker.runtime.db.interruptions import cancel_statement, finish_interrupted_statement
+from django_pgbroker.runtime.db.job_sessions import end_session, own_sessions, reset_pooled
 from django_pgbroker.runtime.db.refusals import examine_error
 from django_pgbroker.runtime.django_internals import commit_callbacks
 
@@ -47,12 +49,15 @@ def drop_dead_connections() -> None:
             wrapper.close()
 
 
-def clean_up_connections(error: BaseException | None = None, *, closes_all: bool = False) -> list[str]:
-    """Discard this thread's connections with an open transaction and return their aliases.
+def clean_up_connections(
+    error: BaseException | None = None, *, closes_all: bool = False, ends_job: bool = True
+) -> list[str]:
+    """Discard this thread's connections with an open transaction and return their aliases. Reset the others.
 
     Pooled connections go back to their pool. ``closes_all`` discards every connection. If the handler's ``error`` came
     from a standby, its PostgreSQL connections are discarded too. If the handler was refused another connection, this
     thread's one to that database is closed, to make room. The query log that ``DEBUG`` keeps is reset.
+    Without ``ends_job``, a connection that stays in this thread keeps its session.
     """
     left_open = []
     # This needs the failed session. The error keeps the result.
@@ -73,9 +78,36 @@ def clean_up_connections(error: BaseException | None = None, *, closes_all: bool
             _discard(wrapper)
         elif closes_all:
             _discard(wrapper)
-        elif wrapper.alias == full_alias or wrapper.settings_dict.get("OPTIONS", {}).get("pool"):
+        elif wrapper.settings_dict.get("OPTIONS", {}).get("pool"):
+            end_session(wrapper)
             wrapper.close()
+        elif wrapper.alias == full_alias:
+            wrapper.close()
+        elif ends_job:
+            end_session(wrapper)
     return left_open
+
+
+class SharedThread[Job]:
+    """Keeps the jobs apart whose calls take turns in one thread. Call ``switch_to()`` there before each call."""
+
+    def __init__(self, is_running: Callable[[Job], object]) -> None:
+        self._is_running = is_running
+        self._current: Job | None = None
+        #: The jobs that may have left something in the thread's sessions.
+        self._users: set[Job] = set()
+
+    def switch_to(self, job: Job) -> None:
+        own_sessions()
+        drop_dead_connections()
+        if job == self._current:
+            return
+        self._users = set(filter(self._is_running, self._users))
+        for wrapper in connections.all(initialized_only=True):
+            if wrapper.connection is not None:
+                end_session(wrapper, keeps_objects=bool(self._users))
+        self._current = job
+        self._users.add(job)
 
 
 def wait_for_work[T](queue: SimpleQueue[T], idle_since: float) -> T:
@@ -102,21 +134,26 @@ def _is_dead(wrapper: BaseDatabaseWrapper) -> bool:
 
 
 def check_pooled_connections() -> None:
-    """Keep Django's pools from handing out connections that a restart or a failover has closed.
+    """Keep Django's pools from handing out connections that a failover has closed, or that have a job's settings.
 
-    ``CONN_HEALTH_CHECKS`` does this with a query, but is off by default. psycopg_pool has no public way to add a check.
+    ``CONN_HEALTH_CHECKS`` does the first, but is off by default. psycopg_pool has no public way to add a check.
     """
     for wrapper in connections.all():
         pool: Any = wrapper.vendor == "postgresql" and getattr(wrapper, "pool", None)
-        if pool and getattr(pool, "_check", True) is None:
-            pool._check = partial(_check_pooled, pool)
+        if pool and getattr(pool._check, "func", None) is not _check_pooled:
+            pool._check = partial(_check_pooled, pool, wrapper.alias, pool._check)
 
 
-def _check_pooled(pool: Any, connection: psycopg.Connection[Any]) -> None:
-    if is_readable(connection):
+def _check_pooled(
+    pool: Any, alias: str, check: Callable[..., None] | None, connection: psycopg.Connection[Any]
+) -> None:
+    if check:
+        check(connection)
+    elif is_readable(connection):
         connection.close()
         drain_pool(pool)  # The pool would wait longer after each further dead connection.
         raise psycopg.OperationalError("The server has closed this connection.")
+    reset_pooled(alias, connection)
 
 
 def _discard(wrapper: BaseDatabaseWrapper) -> None:
@@ -128,14 +165,22 @@ def _discard(wrapper: BaseDatabaseWrapper) -> None:
     del connections[wrapper.alias]
 
 
+class _Run:
+    """Stands for one call of a synchronous handler. Only that call's context refers to it."""
+
+
+_run: ContextVar[_Run] = ContextVar("pgbroker_handler_run")
+
+
 class _CleanupThread(ThreadPoolExecutor):
     """A thread that checks its connections before and after every call."""
 
     _is_used = False
+    _jobs = SharedThread[ref[_Run]](lambda run: run())
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
         self._is_used = True
-        return super().submit(_call_and_clean_up, fn, *args, **kwargs)
+        return super().submit(_call_and_clean_up, self._jobs, ref(_run.get(_Run())), partial(fn, *args, **kwargs))
 
     def close_connections(self) -> None:
         if self._is_used:
@@ -144,14 +189,14 @@ class _CleanupThread(ThreadPoolExecutor):
                 super().submit(_close_connections)
 
 
-def _call_and_clean_up(function: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-    drop_dead_connections()
+def _call_and_clean_up(jobs: SharedThread[ref[_Run]], run: ref[_Run], function: Callable[[], Any]) -> Any:
+    jobs.switch_to(run)
     try:
-        value = function(*args, **kwargs)
+        value = function()
     except BaseException as error:
-        clean_up_connections(error)
+        clean_up_connections(error, ends_job=False)
         raise
-    if aliases := clean_up_connections():
+    if aliases := clean_up_connections(ends_job=False):
         raise OpenTransaction(
             f"Synchronous code called from asyncio.run() left a transaction open on {', '.join(aliases)}, so "
             "it was rolled back. Other jobs share this connection. Finish each transaction in the function "
@@ -183,6 +228,7 @@ def clean_up_after_asyncio_run() -> None:
     By default, asgiref runs them in one global thread whose connection nothing would check.
     """
     enter_sync_context(_cleanup_context)
+    _run.set(_Run())
 
 
 @contextmanager

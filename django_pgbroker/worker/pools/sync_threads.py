@@ -19,8 +19,8 @@ from django.db import connections
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.worker.handlers.hygiene import (
     OpenTransaction,
+    SharedThread,
     clean_up_connections,
-    drop_dead_connections,
     end_fork,
     wait_for_work,
 )
@@ -56,9 +56,10 @@ class _Call(Future[Any]):
 class _SyncThread:
     """A queue of calls, served by a daemon thread that is replaced when it hangs."""
 
-    def __init__(self, name: str, *, keeps_connections: bool) -> None:
+    def __init__(self, name: str, is_running: Callable[[int], bool], *, keeps_connections: bool) -> None:
         self.name = name
         self.load = 0
+        self._is_running = is_running
         self._keeps_connections = keeps_connections
         self._calls: SimpleQueue[_Call | None] = SimpleQueue()
         #: The call that the current thread has taken.
@@ -103,8 +104,10 @@ class _SyncThread:
             self._thread.join(timeout_seconds)
 
     def _work(self) -> None:
+        jobs = SharedThread(self._is_running)
         while self._thread is threading.current_thread() and (call := wait_for_work(self._calls, time.monotonic())):
             self.call = call
+            jobs.switch_to(call.token)
             if call.set_running_or_notify_cancel():
                 self._perform(call)
             else:
@@ -127,7 +130,6 @@ class _SyncThread:
                 self.call = None
 
     def _call(self, call: _Call) -> Any:
-        drop_dead_connections()
         process_id = os.getpid()
         try:
             try:
@@ -150,7 +152,8 @@ class _SyncThread:
         return value
 
     def _clean_up(self, call: _Call, error: BaseException | None = None) -> list[str]:
-        return clean_up_connections(error, closes_all=call.is_statement_cancelled or not self._keeps_connections)
+        closes_all = call.is_statement_cancelled or not self._keeps_connections
+        return clean_up_connections(error, closes_all=closes_all, ends_job=False)
 
 
 class SyncThreads:
@@ -160,9 +163,11 @@ class SyncThreads:
         self._statements = statements
         self._is_running = is_running
         self._sensitive_threads = [
-            _SyncThread(f"pgbroker-sync-{each}", keeps_connections=True) for each in range(count)
+            _SyncThread(f"pgbroker-sync-{each}", is_running, keeps_connections=True) for each in range(count)
         ]
-        self._other_threads = [_SyncThread(f"pgbroker-loose-{each}", keeps_connections=False) for each in range(count)]
+        self._other_threads = [
+            _SyncThread(f"pgbroker-loose-{each}", is_running, keeps_connections=False) for each in range(count)
+        ]
         self._pinned: dict[int, _SyncThread] = {}
         self._callers: set[int] = set()
         #: Jobs that have just finished, until the loop has delivered the cancellations that they requested.
@@ -213,6 +218,8 @@ class SyncThreads:
         asyncio.get_running_loop().call_soon(self._leaving.pop, token, None)
         if pinned := self._pinned.pop(token, None):
             pinned.load -= 1
+            if not pinned.load:  # Release the job's locks now. A call of no job ends the sessions.
+                pinned.submit(_Call(0, lambda: None))
         for thread, call in self._find_calls(token):
             self._stop(thread, call)
 

@@ -14,6 +14,7 @@ from django.db import connections
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import Stop
+from django_pgbroker.runtime.db.job_sessions import own_sessions
 from django_pgbroker.worker.handlers.chunk import split_by_tenant, split_into_chunks
 from django_pgbroker.worker.handlers.hygiene import wait_for_work
 from django_pgbroker.worker.handlers.interruption import Interruptible, StatementCanceller
@@ -186,6 +187,7 @@ class ThreadPool:
     def _work(self, slot: _Slot) -> None:
         backlog, running, region = self._backlog, self._running, slot.region
         idle_since = 0.0
+        own_sessions()
         while not (self._surplus and self._should_exit(slot.number)):
             try:
                 claim = backlog.popleft()

@@ -36,6 +36,7 @@ from django_pgbroker.domain.states import OutcomeCause
 from django_pgbroker.domain.stops import JobStopped, Stop
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.db.forks import protect_forks
+from django_pgbroker.runtime.db.job_sessions import own_sessions
 from django_pgbroker.runtime.db.network_timeouts import add_network_timeouts
 from django_pgbroker.runtime.db.notifier import share_connections
 from django_pgbroker.runtime.discovery import discover
@@ -265,6 +266,7 @@ class Child:
 
     def _work(self, config: ChildConfig) -> None:
         ran = 0
+        own_sessions()
         while True:
             try:
                 claim = self._waiting.popleft()

@@ -8,6 +8,7 @@ from queue import Empty, SimpleQueue
 
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import Outcome
+from django_pgbroker.runtime.db.job_sessions import ignore_use
 from django_pgbroker.store.gateway import CallerGateway, autocommit
 from django_pgbroker.store.leases import record_starts
 from django_pgbroker.tenancy import all_tenants
@@ -27,7 +28,7 @@ _REPLY_SECONDS = 0.5
 class ChildStarts:
     """Record each start with the success of the previous job, on the Django connection that handlers use.
 
-    If that fails, ask the worker with ``send``. A handler may have changed the session, as with ``SET ROLE``.
+    If that fails, ask the worker with ``send``.
     """
 
     def __init__(self, config: ChildConfig, send: Callable[[bytes], None]) -> None:
@@ -72,7 +73,9 @@ class ChildStarts:
             drop_dead_connections()
             gateway = CallerGateway(self._config.database)
             with all_tenants(), autocommit(gateway.connection):
-                return claim.id in record_starts(gateway, [claim], self._succeeded, self._config.lease_seconds)
+                started = record_starts(gateway, [claim], self._succeeded, self._config.lease_seconds)
+            ignore_use(gateway.connection)
+            return claim.id in started
         except Exception as error:
             clean_up_connections(error)
             raise

@@ -1,0 +1,174 @@
+"""Give the next job in a worker's thread the database sessions of new connections, without the cost of logging in.
+
+A reset takes one round trip, and only a connection that has been used needs one.
+"""
+
+import threading
+import time
+from contextlib import suppress
+from typing import Any
+from weakref import WeakKeyDictionary, WeakSet
+
+import psycopg
+from django.db import connections
+from django.db.backends.signals import connection_created
+from psycopg import sql
+
+from django_pgbroker.runtime.db.django_connections import extend_cursors, is_readable
+from django_pgbroker.runtime.db.poolers import Pooler
+from django_pgbroker.runtime.db.shared_sessions import read_pooler
+from django_pgbroker.store.gateway import autocommit, read_results
+
+type Raw = psycopg.Connection[Any]
+
+# Together, these are DISCARD ALL, except that they keep the query plans of functions.
+_RESET_SETTINGS = "reset session authorization; reset role; reset all"
+_DROP_OBJECTS = "unlisten *; select pg_advisory_unlock_all(); discard temp; discard sequences"
+
+#: psycopg would miss the statements that it has prepared.
+_DEALLOCATE_FROM_SQL = (
+    "do $$ declare found text; begin for found in select name from pg_prepared_statements where from_sql loop "
+    "execute format('deallocate %I', found); end loop; end $$"
+)
+
+#: The job's outcome waits for the reset, so a connection that is slower than this is closed instead.
+_REPLY_SECONDS = 1.0
+
+
+class _Session:
+    """What jobs may have left in the session of one psycopg connection."""
+
+    def __init__(self, wrapper: Any) -> None:
+        raw = wrapper.connection
+        self.has_settings = self.has_objects = True
+        self._cursors: WeakSet[psycopg.ServerCursor[Any]] = WeakSet()
+        self._row_factory, raw.row_factory = raw.row_factory, self._note_result
+        self._reset_settings = _RESET_SETTINGS
+        if zone := wrapper.timezone_name:
+            self._reset_settings += f"; set time zone {sql.quote(zone)}"
+        if wrapper.pool and (role := wrapper.settings_dict["OPTIONS"].get("assume_role")):
+            self._reset_settings += f"; set role {sql.quote(role)}"
+        # A backend can set up a session while it logs in. With a pool, Django calls it for each use.
+        logins = (wrapper.connect, wrapper.get_new_connection)
+        self.needs_login = not (wrapper.pool or all(each.__module__.startswith("django.") for each in logins))
+
+    def _note_result(self, cursor: psycopg.Cursor[Any]) -> Any:
+        """psycopg calls the row factory for each result, also on cursors that don't come from its cursor factory."""
+        self.has_settings = self.has_objects = True
+        if isinstance(cursor, psycopg.ServerCursor):
+            self._cursors.add(cursor)
+        return self._row_factory(cursor)
+
+    def reset(self, raw: Raw, *, keeps_objects: bool = False) -> None:
+        statements = [self._reset_settings]
+        if not keeps_objects:
+            statements += [_DROP_OBJECTS, "deallocate all" if raw.prepare_threshold is None else _DEALLOCATE_FROM_SQL]
+            # An unfinished iterator closes its own cursor, and an error there could abort another job's transaction.
+            if not self._cursors or all(each.closed for each in self._cursors):
+                statements.append("close all")
+        raw.pgconn.send_query("; ".join(statements).encode())
+        if not is_readable(raw, _REPLY_SECONDS):
+            raise psycopg.OperationalError("The server didn't reset the session in time.")
+        read_results(raw)
+
+
+class _NotingCursor:
+    """Notices the uses that have no result, or another row factory."""
+
+    def __init__(self, connection: Raw, *args: Any, **options: Any) -> None:
+        if session := _sessions.get(connection):
+            session.has_settings = session.has_objects = True
+        super().__init__(connection, *args, **options)  # type: ignore[call-arg]
+
+
+class _Thread(threading.local):
+    #: In tests and in inline mode, the sessions are the caller's.
+    owns_sessions = False
+
+
+_thread = _Thread()
+_sessions: WeakKeyDictionary[Raw, _Session] = WeakKeyDictionary()
+
+
+def own_sessions() -> None:
+    """Declare that this thread's connections only serve jobs. Other threads never reset theirs."""
+    if not _thread.owns_sessions:
+        _thread.owns_sessions = True
+        for wrapper in connections.all(initialized_only=True):
+            _watch(wrapper)
+
+
+def _watch(connection: Any, **_: Any) -> None:
+    raw = connection.connection
+    if _thread.owns_sessions and isinstance(raw, psycopg.Connection) and raw not in _sessions:
+        _sessions[raw] = _Session(connection)
+        extend_cursors(connection, _NotingCursor)
+
+
+def end_session(wrapper: Any, *, keeps_objects: bool = False) -> None:
+    """Reset an open connection outside a transaction, or close it. Never raises.
+
+    ``keeps_objects`` only resets the settings, because a running job may still need its locks and temporary tables.
+    """
+    if not _thread.owns_sessions:
+        return
+    raw = wrapper.connection
+    if not isinstance(raw, psycopg.Connection) or (session := _sessions.get(raw)) is None:
+        if not keeps_objects:
+            _close_if_obsolete(wrapper)
+    elif session.has_settings or (session.has_objects and not keeps_objects):
+        try:
+            _end_used(wrapper, session, keeps_objects)
+        except Exception:
+            raw.close()  # First, so that a pool replaces it.
+            with suppress(Exception):
+                wrapper.close()
+
+
+def _end_used(wrapper: Any, session: _Session, keeps_objects: bool) -> None:
+    raw, pooler = wrapper.connection, read_pooler(wrapper)
+    is_pooled = bool(wrapper.settings_dict["OPTIONS"].get("pool"))
+    if pooler is Pooler.TRANSACTION:
+        return  # The job had no session of its own, and a reset could reach another client's.
+    if pooler is not Pooler.NONE or session.needs_login:  # A reset would also undo what these have set up.
+        if is_pooled:
+            raw.close()
+        if not keeps_objects:
+            _close_if_obsolete(wrapper)
+        return
+    session.reset(raw, keeps_objects=keeps_objects)
+    if hasattr(wrapper, "set_schema_to_public"):  # django-tenants remembers the search path that it has set.
+        wrapper.set_schema_to_public()
+    if not is_pooled:  # Otherwise Django does this for the next use.
+        with autocommit(wrapper):
+            wrapper.init_connection_state()
+            connection_created.send(sender=type(wrapper), connection=wrapper)
+    session.has_settings, session.has_objects = False, keeps_objects
+
+
+def _close_if_obsolete(wrapper: Any) -> None:
+    """End the session as Django does after a request."""
+    if wrapper.close_at is not None and time.monotonic() >= wrapper.close_at:
+        with suppress(Exception):
+            wrapper.close()
+
+
+def reset_pooled(alias: str, raw: Raw) -> None:
+    """Reset a connection that Django's pool hands to a job, in case a handler has returned it there itself."""
+    session = _sessions.get(raw)
+    if (
+        _thread.owns_sessions
+        and session
+        and session.has_settings
+        and read_pooler(connections[alias], raw) is Pooler.NONE
+    ):
+        session.reset(raw)
+
+
+def ignore_use(wrapper: Any) -> None:
+    """Don't count the worker's own statements between two jobs as a use."""
+    if session := _sessions.get(wrapper.connection):
+        session.has_settings = session.has_objects = False
+
+
+connection_created.connect(_watch)
