@@ -16,15 +16,15 @@ from django_pgbroker.backend.framework import (
     BaseTaskBackend,
     InvalidTask,
     TaskResultStatus,
-    missing_result,
     send_signal,
     to_json_arguments,
 )
 from django_pgbroker.backend.registration import defines_task, register_task, skipped_modules, warn_if_undiscovered
 from django_pgbroker.backend.results import (
     PgBrokerTaskResult,
+    find_result,
+    format_result_id,
     make_result,
-    read_result,
     set_return_value,
     to_project_time,
     write_header,
@@ -35,7 +35,6 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, ResultNotStored, show_value
 from django_pgbroker.domain.names import check_queue_name, suggest
 from django_pgbroker.domain.options import NO_OPTIONS, JobOptions
-from django_pgbroker.domain.validation import parse_id
 from django_pgbroker.operations.enqueue.pipeline import run_pipeline
 from django_pgbroker.operations.enqueue.prepare import prepare_job
 from django_pgbroker.operations.handles import JobHandle
@@ -112,7 +111,7 @@ class PgBrokerBackend(BaseTaskBackend):
             return make_result(handle, original)
         result = PgBrokerTaskResult(
             task=task,
-            id=str(handle.id),
+            id=format_result_id(handle.id, job.headers),
             # A duplicate's original has been deleted here, so it succeeded: failures are kept unless discarded.
             status=TaskResultStatus.SUCCESSFUL if handle.is_duplicate else TaskResultStatus.READY,
             enqueued_at=to_project_time(stored.created_at or read_enqueue_time(handle)),
@@ -134,13 +133,7 @@ class PgBrokerBackend(BaseTaskBackend):
 
     def get_result(self, result_id: str) -> AnyResult:
         """Return a task's result. Raises `TaskResultDoesNotExist` for any ID that doesn't belong to a task."""
-        job_id = parse_id(str(result_id))
-        if job_id is None:
-            raise missing_result(f"Task result {show_value(result_id)} does not exist. IDs look like '42'.")
-        result = read_result(JobHandle(job_id))
-        # Several forwarded duplicates lead to one job. Each caller keeps its own ID.
-        object.__setattr__(result, "id", str(job_id))
-        return result
+        return find_result(str(result_id))
 
     @registry.without_loading()
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:

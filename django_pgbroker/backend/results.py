@@ -10,18 +10,20 @@ from typing import Any
 
 from django.conf import settings
 from django.utils import timezone
+from django.utils.crypto import constant_time_compare
 
 from django_pgbroker.backend.framework import AnyResult, AnyTask, TaskError, TaskResultStatus, missing_result
 from django_pgbroker.backend.settings import broker_backends
 from django_pgbroker.backend.task import Declaration, find_declaration
 from django_pgbroker.domain.attempt_results import TIMED_OUT, WORKER_LOST
 from django_pgbroker.domain.directives import Discard
-from django_pgbroker.domain.errors import JobFailed, ResultNotStored
+from django_pgbroker.domain.errors import JobFailed, ResultNotStored, show_value
 from django_pgbroker.domain.failures.classification import name_class
 from django_pgbroker.domain.internal_headers import TASK_HEADER
 from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.validation import split_result_id
 from django_pgbroker.operations.handles import JobHandle
-from django_pgbroker.operations.queries.job_history import JobHistory, read_history
+from django_pgbroker.operations.queries.job_history import JobHistory, read_forwarded_headers, read_history
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.payloads import load_arguments
 
@@ -53,7 +55,7 @@ class PgBrokerTaskError(TaskError):
 
 
 class PgBrokerTaskResult(AnyResult):
-    """A task result whose ``id`` is the ID of its job, or of the job that forwarded it to its database."""
+    """A task result whose ``id`` is the ID of its job, or of the job that forwarded it, and a random key."""
 
     __slots__ = ()
 
@@ -82,6 +84,32 @@ def write_header(task: AnyTask, alias: str, positional: Sequence[str]) -> dict[s
     return {TASK_HEADER: header}
 
 
+def format_result_id(job_id: int, headers: str | None) -> str:
+    header = _read_header(headers)
+    number: str = header.get("result_id", str(job_id))
+    return f"{number}-{header['key']}" if "key" in header else number
+
+
+def find_result(result_id: str) -> AnyResult:
+    """Like ``read_result()``, for an ID that anyone may have sent. A task that has no key needs none."""
+    job_id, key = split_result_id(result_id)
+    handle: JobHandle = JobHandle(job_id or 0)
+    job = read_history(handle) if job_id else None
+    # Several forwarded duplicates lead to one job. Each caller keeps its own ID.
+    if job is None or not (_has_key(job.headers, key) or _has_key(read_forwarded_headers(handle) or job.headers, key)):
+        raise missing_result(
+            f"Task result {show_value(result_id)} does not exist. It was never committed, or has been deleted by "
+            "retention or the keep option."
+        )
+    result = make_result(handle, job)
+    object.__setattr__(result, "id", f"{job_id}-{key}" if key else str(job_id))
+    return result
+
+
+def _has_key(headers: str | None, key: str | None) -> bool:
+    return constant_time_compare(ascii(_read_header(headers).get("key")), ascii(key))
+
+
 def read_result(handle: JobHandle) -> AnyResult:
     """Return a job's task result, or raise ``TaskResultDoesNotExist``."""
     return make_result(handle, require_history(handle))
@@ -102,7 +130,7 @@ def outline_result(
     args, kwargs = read_call(declaration, headers, arguments)
     return PgBrokerTaskResult(
         task=declaration.task,
-        id=header.get("result_id", str(job_id)),
+        id=format_result_id(job_id, headers),
         status=TaskResultStatus.RUNNING,
         enqueued_at=None,
         started_at=None,
@@ -144,7 +172,7 @@ def make_result(handle: JobHandle, job: JobHistory, arguments: Mapping[str, Any]
     ]
     result = PgBrokerTaskResult(
         task=task,
-        id=header.get("result_id", str(job.id)),
+        id=format_result_id(job.id, job.headers),
         status=_status_of(job.state),
         enqueued_at=to_project_time(job.created_at),
         started_at=to_project_time(job.runs[0].leased_at) if job.runs else None,

@@ -154,6 +154,12 @@ def parse_id(value: int | str) -> int | None:
     return int(text) if is_number else None
 
 
+def split_result_id(text: str) -> tuple[int | None, str | None]:
+    """Return the job's ID and the random key in the ID of a Django task, such as ``42-9f86d081884c7d65...``."""
+    number, hyphen, key = text.partition("-")
+    return parse_id(number), key if hyphen else None
+
+
 def read_handle_id(kind: str, value: Any) -> int:
     """Return the ID of a handle, which may be a string of digits. A number that no row can have becomes 0."""
     is_digits = isinstance(value, str) and value.isascii() and value.strip().isdigit()

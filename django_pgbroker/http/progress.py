@@ -12,7 +12,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import GroupNotFound, InvalidOption, JobNotFound, show_value
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.validation import Duration, parse_id, read_duration
+from django_pgbroker.domain.validation import Duration, read_duration, split_result_id
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.http.responses import RequestError, describe_progress
 from django_pgbroker.operations.handles import JobHandle
@@ -86,7 +86,7 @@ def _read_target(target: Any) -> JobHandle | RunGroupHandle:
     if is_task_result and not getattr(target.task.get_backend(), "uses_pgbroker", False):
         raise InvalidOption(f"job_progress can't follow a task of TASKS[{target.backend!r}]. Use PgBrokerBackend.")
     given = target.id if is_task_result else target
-    if isinstance(given, int | str) and not isinstance(given, bool) and (job_id := parse_id(given)):
+    if isinstance(given, int | str) and not isinstance(given, bool) and (job_id := split_result_id(str(given))[0]):
         return JobHandle(job_id)
     raise InvalidOption(
         f"job_progress requires a job handle, a job ID, a run group handle or a task result, got {show_value(target)}. "

@@ -24,7 +24,7 @@ from django_pgbroker.domain.errors import (
 )
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.validation import Duration, read_duration, read_handle_id
+from django_pgbroker.domain.validation import Duration, read_duration, read_handle_id, split_result_id
 from django_pgbroker.domain.workflows.dependencies import TargetKind
 from django_pgbroker.operations.actors import ActorLike
 from django_pgbroker.operations.databases import open_caller_gateway
@@ -55,7 +55,7 @@ class JobHandle(Generic[Result_co]):  # noqa: UP046
     """A reference to a job, returned by `enqueue()`.
 
     Each method queries the database. To get a handle later, store its `id` and call
-    `JobHandle(id)`.
+    `JobHandle(id)`. It also accepts the ID of a Django task's result.
 
     Attributes:
         id: The job's ID.
@@ -83,6 +83,9 @@ class JobHandle(Generic[Result_co]):  # noqa: UP046
         __getattr__ = make_getattr(HANDLE_ATTRIBUTE_HINTS)
 
     def __post_init__(self) -> None:
+        given: object = self.id
+        if isinstance(given, str) and all(parts := split_result_id(given)):
+            object.__setattr__(self, "id", parts[0])
         if not self.using:
             object.__setattr__(self, "using", get_settings().database_of_id(self.id))
 

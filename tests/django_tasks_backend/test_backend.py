@@ -14,7 +14,7 @@ from django.dispatch import Signal
 from django.urls import reverse
 from django.utils import timezone
 
-from django_pgbroker import ConfigurationError, InvalidPayload, JobFailed, JobHandle, JobState, job
+from django_pgbroker import ConfigurationError, Debounce, InvalidPayload, JobFailed, JobHandle, JobState, enqueue, job
 from django_pgbroker.apps import default_worker_queues
 from django_pgbroker.backend import PgBrokerBackend
 from django_pgbroker.backend.framework import InvalidTask
@@ -34,7 +34,7 @@ def add():
 
 
 def job_of(result):
-    return Job.objects.get(pk=result.id)
+    return Job.objects.get(pk=JobHandle(result.id).id)
 
 
 def test_a_stored_result_equals_the_enqueued_one(add):
@@ -65,7 +65,7 @@ def test_async_api(add):
 def test_the_admin_shows_arguments_by_name(add, admin_client):
     result = add.enqueue(4711)
 
-    page = admin_client.get(reverse("admin:django_pgbroker_job_change", args=[result.id]))
+    page = admin_client.get(reverse("admin:django_pgbroker_job_change", args=[job_of(result).pk]))
 
     assert "&quot;a&quot;: 4711" in page.text
 
@@ -100,7 +100,7 @@ def test_ids_of_other_jobs(add):
 
 def test_a_cancelled_task_has_failed(add):
     result = add.enqueue(1)
-    JobHandle(int(result.id)).cancel(actor="test")
+    JobHandle(result.id).cancel(actor="test")
 
     result.refresh()
 
@@ -267,7 +267,33 @@ def test_only_a_subclass_can_have_options_of_its_own(settings):
 
     result = task(functions.add).enqueue(1, 2)
 
-    assert (task_backends["default"].options["prefix"], Job.objects.get(id=result.id).max_attempts) == ("shop", 7)
+    assert (task_backends["default"].options["prefix"], job_of(result).max_attempts) == ("shop", 7)
     for backend, name in [(PgBrokerBackend, "prefix"), (Subclass, "job_option")]:
         with pytest.raises(ConfigurationError, match=name):
             backend("default", {"OPTIONS": {name: {}}})
+
+
+def test_an_id_cannot_be_guessed(add):
+    theirs, mine, by_name = add.enqueue(1, 2), add.enqueue(3, 4), enqueue(add.module_path, {"a": 5, "b": 6})
+    key = mine.id.partition("-")[2]
+
+    for number in (job_of(theirs).pk, by_name.id):
+        for guess in (number, f"{number}", f"{number}-", f"{number}-{key}", f"{number}-None", f"{number}-\ud800"):
+            with pytest.raises(exceptions.TaskResultDoesNotExist):
+                add.get_result(guess)
+    assert add.get_result(mine.id).args == [3, 4]
+    assert len(mine.id) < 64
+
+
+@pytest.mark.parametrize("has_key", [True, False], ids=["key", "earlier release"])
+def test_an_id_keeps_working_when_a_duplicate_replaces_the_arguments(settings, has_key):
+    options = {"JOB_OPTIONS": {"*": {"debounce": Debounce(60, key="all")}}}
+    settings.TASKS = {"default": {"BACKEND": BROKER, "OPTIONS": options}}
+    add = task(functions.add)
+    first = add.enqueue(1, 2)
+    issued = first.id if has_key else str(job_of(first).pk)
+    if not has_key:
+        connection.cursor().execute("update pgbroker.job_payload set headers = headers #- '{pgbroker.task,key}'")
+
+    assert add.enqueue(3, 4).id == issued
+    assert add.get_result(issued).args == [3, 4]

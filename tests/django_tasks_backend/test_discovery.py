@@ -33,13 +33,13 @@ def manage(*arguments):
 @pytest.mark.expects_errors("job.dead", "JobFailed")
 def test_a_worker_and_its_children_run_only_the_discovered_tasks(broker_database):
     producer = manage("shell", "-c", ENQUEUE)
-    in_child, redirected, listed, crashed, late = (JobHandle(int(each)) for each in producer.lines[-1].split())
+    in_child, redirected, listed, crashed, late = (JobHandle(each) for each in producer.lines[-1].split())
 
     worker = manage("pgbroker_worker", "--until-empty", "--child-processes=1")
 
     assert in_child.result() not in (None, worker.pid)
     assert (redirected.result(), listed.result()) == ("redirected", "listed")
-    assert worker.has_logged(f"id={crashed.id} path=tests.django_tasks_backend.app.tasks.crash state=FAILED")
+    assert worker.has_logged("path=tests.django_tasks_backend.app.tasks.crash state=FAILED")
     assert not late.status().is_finished
     [warning] = [line for line in producer.lines if "task.undiscovered" in line]
     assert "'tests.django_tasks_backend.functions'" in warning

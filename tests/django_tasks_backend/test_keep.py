@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from django_pgbroker import JobHandle
 from django_pgbroker.testing import run_jobs
 from tests.django_tasks_backend import functions
 from tests.django_tasks_backend.api import BROKER, exceptions, task
@@ -16,7 +17,7 @@ def test_only_failures_leave_rows_and_results(configure, run_until_empty, sent):
     run_until_empty()
 
     failed.refresh()
-    assert (failed.status, list_jobs_with_rows()) == ("FAILED", {int(failed.id)})
+    assert (failed.status, list_jobs_with_rows()) == ("FAILED", {JobHandle(failed.id).id})
     assert ("finished", "SUCCESSFUL") in sent()
     with pytest.raises(exceptions.TaskResultDoesNotExist, match="keep"):
         succeeded.refresh()

@@ -10,6 +10,7 @@ from django.utils.log import RequireDebugTrue
 
 from django_pgbroker import Concurrency, Constant, JobFailed, JobHandle, ResultNotStored, Unique, enqueue, redrive_jobs
 from django_pgbroker.backend import handler
+from django_pgbroker.backend.results import read_result
 from django_pgbroker.models import Worker
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.signal_sender import flush_signals
@@ -37,7 +38,7 @@ def test_task_uses_the_default_retry_policy(broker_database, settings):
     result = task(functions.add).enqueue(2, b=3)
     settings.PGBROKER = {"DEFAULT_RETRY": Constant(7)}
 
-    assert registry.get(JobHandle(int(result.id)).job_type()).retry_policy == Constant(7)
+    assert registry.get(JobHandle(result.id).job_type()).retry_policy == Constant(7)
 
 
 @pytest.mark.parametrize("options", [{}, {"atomic": True}])
@@ -130,7 +131,7 @@ def test_a_task_can_be_enqueued_as_a_job(finish):
     echo = task(functions.echo)
     handle = enqueue(echo.module_path, {"first": 1, "*args": [3]})
 
-    result = finish(echo.get_result(str(handle.id)))
+    result = finish(read_result(handle))
 
     assert result.return_value == handle.result() == [1, None, [3], {}]
 
@@ -207,7 +208,7 @@ def test_only_a_task_that_ran_before_reads_its_history(configure, finish, monkey
     """Each run sees what ``get_result()`` returns at that time."""
     configure(max_attempts=2, **options)
     pairs, reads, read = [], [], handler.require_history
-    monkeypatch.setattr(handler, "require_history", lambda job: reads.append(str(job.id)) or read(job))
+    monkeypatch.setattr(handler, "require_history", lambda job: reads.append(job.id) or read(job))
 
     def receive(task_result, **kwargs):
         pairs.append((task_result, task_result.task.get_result(task_result.id)))
@@ -217,13 +218,13 @@ def test_only_a_task_that_ran_before_reads_its_history(configure, finish, monkey
     signals.task_started.connect(receive)
     finish(*results)
     flush_signals(30)
-    redrive_jobs([int(results[1].id)], actor="test")
+    redrive_jobs([JobHandle(results[1].id).id], actor="test")
     finish(*results)
     signals.task_started.disconnect(receive)
 
     assert [[seen.id for seen, _ in pairs].count(each.id) for each in results] == [1, 3, 2]
     assert [seen for seen, _ in pairs] == [stored for _, stored in pairs]
-    assert results[0].id not in reads
+    assert JobHandle(results[0].id).id not in reads
 
 
 @pytest.mark.parametrize("reader", ["debug", "handler", None])
@@ -270,7 +271,8 @@ def test_a_duplicate_of_a_deleted_success_is_successful(configure, db):
 
     duplicate = add.enqueue(1)
 
-    assert (duplicate.id, duplicate.status, duplicate.args, run_jobs()) == (first.id, "SUCCESSFUL", [1], [])
+    assert JobHandle(duplicate.id) == JobHandle(first.id)
+    assert (duplicate.status, duplicate.args, run_jobs()) == ("SUCCESSFUL", [1], [])
     with pytest.raises(ResultNotStored):
         _ = duplicate.return_value
 

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import lru_cache
+from secrets import token_hex
 from types import MappingProxyType
 from typing import Any
 
@@ -19,6 +20,7 @@ from django_pgbroker.domain.internal_headers import (
     SCHEDULE_HEADER,
     SEQUENCE_HEADER,
     STRICT_HEADER,
+    TASK_HEADER,
 )
 from django_pgbroker.domain.job_spec import JobSpec, NewJob
 from django_pgbroker.domain.limits.deduplication import JobKey, hash_request, make_idempotency_key
@@ -82,6 +84,8 @@ def prepare_job(
         own_headers = {**own_headers, SEQUENCE_HEADER: job_type.sequence.render(arguments, job_type.signature)}
     if job_type.has_strict_priority:
         own_headers = {**own_headers, STRICT_HEADER: 1}
+    if hasattr(job_type.handler, "task_declaration"):  # Views trust the ID of a Django task, so it must be unguessable.
+        own_headers = {**own_headers, TASK_HEADER: {**own_headers.get(TASK_HEADER, {}), "key": token_hex(16)}}
     headers = None
     if settings.middleware or options.retry is not None or own_headers:
         headers = _collect_headers(settings, options.retry, own_headers)

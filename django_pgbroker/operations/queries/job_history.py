@@ -7,6 +7,7 @@ from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import JobNotFound
+from django_pgbroker.domain.forwarding import read_envelope
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.databases import open_caller_gateway
@@ -28,6 +29,7 @@ __all__ = [
     "JobHistory",
     "derive_history",
     "read_enqueue_time",
+    "read_forwarded_headers",
     "read_history",
     "read_open_transaction",
     "read_tenant",
@@ -38,6 +40,12 @@ __all__ = [
 def read_history(handle: JobHandle) -> JobHistory | None:
     """Return the job and its executions, or ``None`` if it doesn't exist."""
     return _read(find_real_history, handle)
+
+
+def read_forwarded_headers(handle: JobHandle) -> str | None:
+    """Return the headers that a forwarding job has for the real job, or ``None`` for any other job."""
+    history = _read(find_job_history, handle) if get_settings().has_several_databases else None
+    return read_envelope(history.headers).get("headers") if history else None
 
 
 def derive_history(claim: ClaimedJob, job_type: str, worker_id: int | None) -> JobHistory | None:

@@ -315,7 +315,13 @@ with payload as (
             spec.version, coalesce(spec.correlation_id, old.correlation_id)
         from width_bucket(old.job_id, %(ids)s::bigint[]) as position,
             json_populate_record(null::pgbroker.job_spec, (%(specs)s::text[])[position]::json) as spec,
-            lateral (select (%(headers)s::text[])[position]::jsonb as headers) as given
+            lateral (
+                -- The first caller already has the ID of a Django task, which includes this key.
+                select jsonb_set_lax(
+                    (%(headers)s::text[])[position]::jsonb, '{pgbroker.task,key}', old.headers #> '{pgbroker.task,key}',
+                    true, 'delete_key'
+                ) as headers
+            ) as given
     )
     where job_id = any (%(ids)s::bigint[])
 )
