@@ -56,8 +56,9 @@ def tenant(name: str) -> AbstractContextManager[None]:
         send_invoice.enqueue(invoice_id=7)
     ```
 
-    New jobs, run groups, signals and schedules belong to the tenant. With `TENANCY` on, queries also run with the
-    PostgreSQL setting `pgbroker.tenant`, which row-level security policies read. Blocks can be nested.
+    New jobs, run groups, signals and schedules belong to the tenant, and those of other tenants aren't found. With
+    `TENANCY` on, queries also run with the PostgreSQL setting `pgbroker.tenant`, which row-level security policies
+    read. Blocks can be nested.
     """
     return Scoped(Scope((check_tenant_name(name),)))
 
@@ -70,6 +71,12 @@ def all_tenants() -> AbstractContextManager[None]:
 def current_tenant() -> str | None:
     """Return the name of the active tenant, or `None` unless exactly one is active."""
     return active_scope.get().only
+
+
+def is_visible(name: str) -> bool:
+    """Return whether the current code may find what belongs to a tenant. Without an active one, the policies decide."""
+    names = active_scope.get().names
+    return not names or name in names
 
 
 def choose_tenant(given: str | None) -> str:

@@ -20,7 +20,7 @@ from django.utils.translation import gettext as _
 from django_pgbroker import models
 from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.operations.actions.permissions import require_row_security, scope_of_user
-from django_pgbroker.tenancy import NO_TENANT, Scope, Scoped, current_tenant, is_limited
+from django_pgbroker.tenancy import NO_TENANT, Scope, Scoped, choose_tenant, current_tenant, is_limited
 
 #: All other pages show counts or settings that the tenants share.
 _TENANT_MODELS = (
@@ -85,10 +85,11 @@ def in_user_tenants[R](site: AdminSite, view: Callable[..., R]) -> Callable[...,
     @wraps(view)
     def wrapper(request: HttpRequest, *args: Any, **kwargs: Any) -> R:
         # The view itself redirects users without admin access to the login page.
-        if not get_settings().tenancy or not site.has_permission(request):
+        if not site.has_permission(request):
             return view(request, *args, **kwargs)
-        scope = scope_of_user(request.user)
-        if scope == NO_TENANT:
+        if not get_settings().tenancy:
+            scope = Scope(default=choose_tenant(None))  # Staff see all tenants, even if the request has one.
+        elif (scope := scope_of_user(request.user)) == NO_TENANT:
             raise PermissionDenied
         with Scoped(scope):
             require_row_security(current_database())

@@ -3,7 +3,6 @@
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import astuple
 from datetime import timedelta
 from itertools import count
 from typing import Any, NoReturn
@@ -23,7 +22,7 @@ from django_pgbroker.operations.databases import check_alias
 from django_pgbroker.operations.enqueue.deduplicate import Stored
 from django_pgbroker.operations.enqueue.pipeline import send_job_enqueued
 from django_pgbroker.store.gateway import CallerGateway, Params, Row
-from django_pgbroker.store.job_queries import FoundJob, Run
+from django_pgbroker.store.job_queries import Run
 from django_pgbroker.store.workflows.run_groups import GroupSpec
 
 # An ID that the project has saved must not lead to another job after a restart, or after a move to PostgreSQL.
@@ -135,7 +134,8 @@ class InlineGateway(CallerGateway):
         if (job := _find(Job, params["id"])) is None:
             raise errors.JobNotFound(_describe_missing(f"Job {params['id']}"))
         error_class, message = job.error[:2] if job.error else (None, None)
-        return [astuple(FoundJob(job.state, job.new.spec.job_type, job.result, job.reason, error_class, message))]
+        spec = job.new.spec
+        return [(job.state, spec.job_type, job.result, job.reason, error_class, message, spec.tenant)]
 
     def _sql_find_job_summaries(self, *, ids: str) -> list[Row]:
         jobs = filter(None, (_find(Job, int(each)) for each in ids.strip("{}").split(",") if each))

@@ -18,7 +18,7 @@ from django_pgbroker.models.fields import UTCDateTimeField, foreign_key
 from django_pgbroker.models.identifiers import IdentifierList
 from django_pgbroker.models.managers import BrokerManager
 from django_pgbroker.models.state_labels import state_label
-from django_pgbroker.tenancy import is_limited
+from django_pgbroker.tenancy import active_scope
 
 
 class Breaker(models.Model):
@@ -90,10 +90,14 @@ class BreakerChange(models.Model):
         return f"{BreakerState(self.from_state).label} to {BreakerState(self.to_state).label}"
 
 
-_DEAD_LETTERS = f"pgbroker.archived_job where state = {JobState.DEAD:d} and fingerprint = member.fingerprint"
+_IS_ACTIVE = "tenant_id = any (array(select id from pgbroker.tenant where name = any (%s)))"
+_DEAD_LETTERS = (
+    f"pgbroker.archived_job where state = {JobState.DEAD:d} and fingerprint = member.fingerprint "
+    f"and nullif({_IS_ACTIVE}, false) is not null"
+)
 
 #: Error groups as a tenant sees them, since the stored groups have the samples and counts of all tenants.
-#: Row-level security limits the rows that this reads. Only dead letters have an index to find a sample by.
+#: Only dead letters have an index to find a sample by.
 _TENANT_GROUPS = f"""
 select
     member.*, coalesce(latest.error_class, '') as error_class, latest.error_message as message,
@@ -111,6 +115,7 @@ from (
     select fingerprint, max(last_seen_at) as last_seen_at, sum(seen_count)::bigint as seen_count,
         sum(dead_count)::bigint as dead_count
     from pgbroker.error_group_member
+    where {_IS_ACTIVE}
     group by fingerprint
 ) as member
 cross join lateral (select * from {_DEAD_LETTERS} order by id desc limit 1) as latest
@@ -118,15 +123,15 @@ cross join lateral (select * from {_DEAD_LETTERS} order by id desc limit 1) as l
 
 
 class _TenantGroups(BaseTable):
-    def as_sql(self, compiler: Any, connection: Any) -> tuple[str, tuple[()]]:
+    def as_sql(self, compiler: Any, connection: Any) -> Any:
         alias = super().as_sql(compiler, connection)[0].split()[-1]
-        return f"({_TENANT_GROUPS}) {alias}", ()
+        return f"({_TENANT_GROUPS}) {alias}", (list(active_scope.get().names),) * _TENANT_GROUPS.count("%s")
 
 
 class ErrorGroupManager(BrokerManager):
     def get_queryset(self) -> QuerySet[Any, Any]:
         rows = super().get_queryset()
-        if is_limited():
+        if active_scope.get().names:
             # The first table of a query is the one that the model's columns are read from.
             rows.query.join(_TenantGroups("tenant_error_group", None))
         return rows

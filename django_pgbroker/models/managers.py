@@ -12,6 +12,7 @@ from django.db.models.functions import Coalesce
 
 from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.jit import without_jit
+from django_pgbroker.models.tenant_filter import limit_to_active_tenant
 
 #: The replica that the current request reads from, if any.
 replica_alias: ContextVar[str | None] = ContextVar("pgbroker_replica_alias", default=None)
@@ -63,7 +64,7 @@ class BrokerManager(_Manager):
         Raises:
             ConfigurationError: ``settings.PGBROKER`` is invalid.
         """
-        rows = super().get_queryset()
+        rows = limit_to_active_tenant(super().get_queryset())
         # With a PostgreSQL alias, using() may still follow.
         aliases = [self._db or current_database()] if get_settings().inline else connections
         if all(connections[each].vendor != "postgresql" for each in aliases):

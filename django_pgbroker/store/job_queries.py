@@ -1,6 +1,6 @@
-"""Read a job's state, result, progress and history by its ID."""
+"""Read a job's state, result, progress and history by its ID. Inside ``tenant()``, other tenants' jobs aren't found."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from datetime import datetime
 from typing import NamedTuple
@@ -10,6 +10,7 @@ from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import CallerGateway, Gateway
+from django_pgbroker.tenancy import active_scope, is_visible
 
 
 @dataclass(frozen=True)
@@ -31,8 +32,9 @@ class FoundJob:
 
 def find_job(gateway: CallerGateway, job_id: int) -> FoundJob | None:
     """Return a live or archived job, or ``None``. It is one statement, so a job that finishes isn't missed."""
-    for state, *rest in gateway.fetch("find_job", {"id": job_id}):
-        return FoundJob(JobState(state), *rest)
+    for state, *rest, tenant in gateway.fetch("find_job", {"id": job_id}):
+        if is_visible(tenant):
+            return FoundJob(JobState(state), *rest)
     return None
 
 
@@ -46,11 +48,19 @@ class JobSummary(NamedTuple):
 
 def find_job_summaries(gateway: CallerGateway, ids: Iterable[int]) -> list[JobSummary]:
     rows = gateway.fetch("find_job_summaries", {"ids": array_of_integers(ids)})
-    return [JobSummary(job_id, JobState(state), *rest) for job_id, state, *rest in rows]
+    found = (JobSummary(job_id, JobState(state), *rest) for job_id, state, *rest in rows)
+    return [job for job in found if is_visible(job.tenant)]
+
+
+def keep_visible(gateway: CallerGateway, ids: Collection[int]) -> Collection[int]:
+    """Leave out the IDs that no active tenant has. Without an active tenant, this runs no query."""
+    return [job.id for job in find_job_summaries(gateway, ids)] if active_scope.get().names else ids
 
 
 def find_progress(gateway: CallerGateway, job_id: int) -> Progress | None:
     """Return the last saved progress of a job."""
+    if not keep_visible(gateway, [job_id]):
+        return None
     return next((Progress(*row) for row in gateway.fetch("find_job_progress", {"id": job_id})), None)
 
 
@@ -99,7 +109,7 @@ class JobHistory(NamedTuple):
 
 
 def find_job_history(gateway: CallerGateway, job_id: int) -> JobHistory | None:
-    rows = gateway.fetch("find_job_history", {"id": job_id})
+    rows = gateway.fetch("find_job_history", {"id": job_id}) if keep_visible(gateway, [job_id]) else []
     if not rows:
         return None
     runs = [

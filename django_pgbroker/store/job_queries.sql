@@ -5,8 +5,8 @@
 -- name: find_job
 -- purpose: read the state and result of a live or finished job, in one snapshot
 -- params:  id bigint
--- returns: state, job_type, result (json text, null when none is stored), reason, error_class, error_message;
---          no row when the job is unknown
+-- returns: state, job_type, result (json text, null when none is stored), reason, error_class, error_message,
+--          tenant; no row when the job is unknown
 -- moves:
 -- locks:   none
 -- index:   job_pkey
@@ -16,13 +16,14 @@ select
     found.result,
     found.reason,
     found.error_class,
-    found.error_message
+    found.error_message,
+    (select name from pgbroker.tenant where tenant.id = found.tenant_id) as tenant
 from (
-    select state, job_type_id, null as result, null as reason, null as error_class, null as error_message
+    select state, job_type_id, tenant_id, null as result, null as reason, null as error_class, null as error_message
     from pgbroker.job
     where id = %(id)s::bigint
     union all
-    select state, job_type_id, result::text, reason, error_class, error_message
+    select state, job_type_id, tenant_id, result::text, reason, error_class, error_message
     from pgbroker.archived_job
     where id = %(id)s::bigint
 ) as found

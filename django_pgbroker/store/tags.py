@@ -6,6 +6,7 @@ from itertools import batched
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
+from django_pgbroker.tenancy import is_visible
 
 _ROWS_PER_STATEMENT = 10_000
 
@@ -30,4 +31,6 @@ def _write(gateway: CallerGateway | Gateway, statement: str, jobs: Iterable[tupl
 
 def find_tagged_jobs(gateway: CallerGateway, tag: str, tenant: str | None, limit: int | None) -> list[int]:
     """Return the IDs of the existing jobs with a tag, newest first."""
+    if tenant and not is_visible(tenant):
+        return []
     return [job_id for (job_id,) in gateway.fetch("find_tagged_jobs", {"tag": tag, "tenant": tenant, "most": limit})]

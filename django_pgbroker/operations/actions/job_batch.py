@@ -34,6 +34,7 @@ from django_pgbroker.runtime.lifecycle import waiting_jobs_cancelled
 from django_pgbroker.store.errors import is_transient
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.job_locks import LockedJob, find_existing, lock_jobs
+from django_pgbroker.store.job_queries import keep_visible
 
 #: The number of jobs that are locked and changed in one transaction.
 BATCH = 500
@@ -154,8 +155,9 @@ class JobChange:
 
         Locking it now would break the lock order and could deadlock.
         """
-        locked = lock_jobs(self.gateway, ids)
-        missing = set(ids) - {job.id for job in locked}
+        visible = keep_visible(self.gateway, ids)
+        locked = lock_jobs(self.gateway, visible)
+        missing = set(visible) - {job.id for job in locked}
         moved[:] = find_existing(self.gateway, missing) if missing else []
         return locked
 

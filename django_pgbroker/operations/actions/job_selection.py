@@ -30,6 +30,7 @@ from django_pgbroker.operations.databases import (
 from django_pgbroker.store import job_locks
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.names import Names, find_missing_names, find_queue_names
+from django_pgbroker.tenancy import current_tenant, is_visible
 
 #: A job ID, several job IDs or a filter.
 type Selection = int | Iterable[int] | JobFilter
@@ -175,7 +176,8 @@ def _change_matching(change: JobChange, job_filter: JobFilter, in_background: bo
 
 
 def _narrow(action: Action, job_filter: JobFilter) -> JobFilter:
-    """Restrict the filter of a retry to jobs that have had at least one attempt."""
+    """Restrict a filter to the active tenant, and that of a retry to jobs that have had at least one attempt."""
+    job_filter = replace(job_filter, tenant=job_filter.tenant or current_tenant())
     return replace(job_filter, tried=True) if action is RETRY_JOB else job_filter
 
 
@@ -210,7 +212,7 @@ def check_names(gateway: CallerGateway, selected: JobFilter | list[int], target:
         missing = find_missing_names(gateway, Names({}, [selected.job_type or ""], [selected.tenant or ""]))
         if selected.job_type and missing.job_types:
             raise UnknownJobType(f"Job type {selected.job_type!r} does not exist in the database.")
-        if selected.tenant and missing.tenants:
+        if selected.tenant and (missing.tenants or not is_visible(selected.tenant)):
             raise InvalidOption(f"Unknown tenant {selected.tenant!r}.")
 
 

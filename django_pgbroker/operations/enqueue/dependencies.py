@@ -32,6 +32,7 @@ from django_pgbroker.store.workflows.dependencies import (
     lock_parents,
 )
 from django_pgbroker.store.workflows.run_groups import find_run_group
+from django_pgbroker.tenancy import is_visible
 
 _NAMED = (TargetKind.MEMBER, TargetKind.KEY, TargetKind.GROUP_NAME)
 
@@ -196,7 +197,7 @@ def _explain_missing(target: Target, tenant: str) -> str:
 
 
 def _check_group(gateway: CallerGateway, tenant: str, group_id: int, locked: LockedGroup | None) -> LockedGroup:
-    if locked is None:
+    if locked is None or not (locked.tenant == tenant or is_visible(locked.tenant)):
         found = find_run_group(gateway, group_id=group_id)
         if found is None:
             raise GroupNotFound(
@@ -223,7 +224,7 @@ def _check_parent(edge: Edge, parents: dict[Target, FoundParent], tenant: str) -
     if edge.target.kind not in {TargetKind.JOB, TargetKind.GROUP}:
         return
     found = parents.get(edge.target)
-    if found is None:
+    if found is None or not (found.tenant == tenant or is_visible(found.tenant)):
         raise MissingDependency(
             f"depends_on refers to {edge.target}, which does not exist. It was never committed or has been deleted by "
             "retention or the keep option. If it has already completed, remove the dependency."

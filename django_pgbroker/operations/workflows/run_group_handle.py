@@ -29,6 +29,7 @@ from django_pgbroker.store.errors import wrapping_database_errors
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.queries import count_group_members, find_parent_results, find_run_groups
 from django_pgbroker.store.workflows.run_groups import begin_seal, find_run_group, seal_run_groups
+from django_pgbroker.tenancy import active_scope
 
 #: The maximum number of unaggregated deltas that are added to a group's counts.
 MAX_DELTAS = 10_000
@@ -182,7 +183,7 @@ class RunGroupHandle:
         """
         gateway = open_caller_gateway(self.using)
         with wrapping_database_errors(f"seal run group {self.name!r}"):
-            if not gateway.is_in_transaction:
+            if not self._require_visible(gateway).is_in_transaction:
                 begin_seal(gateway, [self._row_id])
             with gateway.all_or_nothing(SEAL_TIMEOUT_MILLISECONDS):
                 is_sealed = bool(seal_run_groups(gateway, [self._row_id]))
@@ -197,7 +198,13 @@ class RunGroupHandle:
     @contextmanager
     def _reading(self) -> Iterator[CallerGateway]:
         with wrapping_database_errors(f"look up run group {self.name!r}"):
-            yield open_caller_gateway(self.using)
+            yield self._require_visible(open_caller_gateway(self.using))
+
+    def _require_visible(self, gateway: CallerGateway) -> CallerGateway:
+        """The caller can have built the handle, so its ``tenant`` proves nothing."""
+        if active_scope.get().names and find_run_group(gateway, group_id=self._row_id) is None:
+            raise self._describe_missing()
+        return gateway
 
     @property
     def _row_id(self) -> int:

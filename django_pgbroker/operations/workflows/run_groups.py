@@ -42,7 +42,8 @@ from django_pgbroker.store.errors import (
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.dependencies import lock_parents
 from django_pgbroker.store.workflows.run_groups import GroupSpec, create_run_group, find_run_group
-from django_pgbroker.tenancy import choose_tenant, require_tenant
+from django_pgbroker.tenancy import choose_tenant, is_visible, require_tenant
+from django_pgbroker.tenancy import tenant as acting_for
 
 #: The default time for which a group from ``open_group()`` can stay unsealed.
 SEAL_WITHIN = timedelta(days=1)
@@ -115,7 +116,8 @@ def fill_group(
     with gateway.all_or_nothing():
         group = _create(gateway, spec, callbacks)
         yield group
-        group.seal()
+        with acting_for(group.tenant):
+            group.seal()
 
 
 def open_group(
@@ -266,7 +268,7 @@ def _create(gateway: CallerGateway, spec: GroupSpec, callbacks: Mapping[Callback
 
 def _lock_parent(gateway: CallerGateway, spec: GroupSpec, parent_id: int) -> None:
     locked = lock_parents(gateway, (), (), parent_id)
-    if locked is None:
+    if locked is None or not (locked.tenant == spec.tenant or is_visible(locked.tenant)):
         found = find_run_group(gateway, group_id=parent_id)
         if found is None:
             raise GroupNotFound(f"Run group {parent_id}, the parent of {spec.name!r}, does not exist.")

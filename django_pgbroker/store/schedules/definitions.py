@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from django_pgbroker.store.arrays import array_of_datetimes, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.tenancy import is_visible
 
 
 class FoundSchedule(NamedTuple):
@@ -56,7 +57,7 @@ def find_schedules(
 ) -> list[FoundSchedule]:
     """Return up to 20 schedules with this ID or name, from one tenant or from all."""
     rows = gateway.fetch("find_schedules", {"id": schedule_id, "name": name, "tenant": tenant})
-    return [FoundSchedule(*row) for row in rows]
+    return [found for found in map(FoundSchedule._make, rows) if is_visible(found.tenant)]
 
 
 def lock_schedule(gateway: CallerGateway, schedule_id: int) -> FoundSchedule | None:

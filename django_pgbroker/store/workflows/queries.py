@@ -12,6 +12,7 @@ from django_pgbroker.domain.workflows.group_counts import GroupCounts
 from django_pgbroker.domain.workflows.parent_results import ParentResult
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import CallerGateway, Gateway
+from django_pgbroker.tenancy import is_visible
 
 
 class FoundGroup(NamedTuple):
@@ -39,6 +40,7 @@ def find_run_groups(
     return [
         FoundGroup(pk, group_name, tenant_name, GroupState(state), sealed)
         for pk, group_name, tenant_name, state, sealed in rows
+        if is_visible(tenant_name)
     ]
 
 

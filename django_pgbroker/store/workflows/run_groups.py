@@ -16,6 +16,7 @@ from django_pgbroker.domain.workflows.dependency_states import AtDeadline, Compl
 from django_pgbroker.domain.workflows.edge_rules import describe_job
 from django_pgbroker.store.arrays import array_of_booleans, array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway, Params
+from django_pgbroker.tenancy import is_visible
 
 #: The number of deltas that one statement aggregates.
 DELTA_BATCH = 5_000
@@ -133,7 +134,7 @@ def find_run_group(
 ) -> FoundGroup | None:
     """Return a group by its ID, or by its tenant and name."""
     rows = gateway.fetch("find_run_group", {"id": group_id, "tenant": tenant, "name": name})
-    return FoundGroup(*rows[0]) if rows else None
+    return next((found for found in map(FoundGroup._make, rows) if is_visible(found.tenant)), None)
 
 
 def lock_overdue_groups(gateway: Gateway, batch: int) -> list[OverdueGroup]:

@@ -65,6 +65,7 @@ def main():
     forward_moved_modules(folder)
     command = [
         *(sys.executable, "-m", "pytest", "-n", "auto", "--maxprocesses=4", "-m", "not drill", "-rfEs"),
+        *("-p", "tests.fixtures.deliveries"),
         *("-p", f"{__package__}.plugin", f"--release={options.release}", f"--postgres-bin={embedded_binaries()}"),
         *(f"--ignore=tests/{each}" for each in (INTERNAL + TOO_SLOW).split()),
         *(f"--deselect=tests/{each}" for each in INTERNAL_TESTS.split()),
