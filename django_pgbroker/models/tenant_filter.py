@@ -35,11 +35,11 @@ class _OfActiveTenant(models.Func):
 
 
 def limit_to_active_tenant(rows: models.QuerySet[Any, Any]) -> models.QuerySet[Any, Any]:
-    column = _find_column(rows.model)
+    column = _find_column(rows.model._meta)
     return rows.filter(_OfActiveTenant(column, column=column)) if column else rows
 
 
 @cache
-def _find_column(model: type[models.Model]) -> str | None:
-    columns = {field.attname for field in model._meta.concrete_fields}
+def _find_column(options: Any) -> str | None:
+    columns = {field.attname for field in options.concrete_fields}
     return next((each for each in _CONDITIONS if each in columns), None)

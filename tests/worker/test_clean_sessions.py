@@ -3,6 +3,7 @@
 import asyncio
 import gc
 from contextlib import suppress
+from functools import partial
 
 import pytest
 from asgiref.sync import sync_to_async
@@ -67,14 +68,14 @@ def configure(broker_database, monkeypatch, django_db_blocker):
 
 
 def in_thread(declare, function):
-    return declare(max_attempts=1)(function)
+    return declare()(function)
 
 
 def in_event_loop(declare, function):
     async def handler():
         return await sync_to_async(function)()
 
-    return declare(f"tests.{function.__name__}", max_attempts=1)(handler)
+    return declare()(handler)
 
 
 def in_chunk(declare, function):
@@ -82,11 +83,11 @@ def in_chunk(declare, function):
         for each in jobs:
             each.complete(function())
 
-    return declare(f"tests.{function.__name__}", max_attempts=1, chunk=2, arguments=dict)(handler)
+    return declare(chunk=2, arguments=dict)(handler)
 
 
 def under_asyncio_run(declare, function):
-    return declare(f"tests.{function.__name__}", max_attempts=1)(lambda: asyncio.run(sync_to_async(function)()))
+    return declare()(lambda: asyncio.run(sync_to_async(function)()))
 
 
 @pytest.fixture
@@ -96,9 +97,8 @@ def run(declare, configure, run_until_empty):
     def run(*functions, executor=in_thread):
         handles = []
         for number, function in enumerate(functions):
-            handler = (lambda each: lambda: each())(function)  # noqa: PLC3002
-            handler.__name__ = f"step{number}"
-            handles.append(executor(declare, handler).using(depends_on=after(handles)).enqueue())
+            declared = executor(partial(declare, f"tests.step{number}", max_attempts=1), function)
+            handles.append(declared.using(depends_on=after(handles)).enqueue())
         run_until_empty(concurrency=1)
         return handles
 
@@ -214,7 +214,7 @@ def test_each_executor_starts_with_what_receivers_set(configure, run, executor, 
 
 
 def test_an_atomic_job_leaves_nothing(configure, declare, run_until_empty):
-    spoil = declare("tests.spoil", atomic=True)(lambda: query(STATE) + [query(LEAVE.partition("set role")[0])])
+    spoil = declare("tests.spoil", atomic=True)(lambda: [*query(STATE), query(LEAVE.partition("set role")[0])])
     first, second = spoil.enqueue(), spoil.enqueue()
     run_until_empty(concurrency=1)
     assert second.result() == first.result()

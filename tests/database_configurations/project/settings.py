@@ -11,9 +11,7 @@ TIME_ZONE = "UTC"
 FOLDER = os.environ["PROJECT_FOLDER"]
 DATABASES = {"default": {"OPTIONS": {}, **json.loads(os.environ["PROJECT_DATABASE"])}}
 PGBROKER = {
-    "MIDDLEWARE": [
-        f"django_pgbroker.middleware.{name}Middleware" for name in ("Logging", "Locale")
-    ],
+    "MIDDLEWARE": [f"django_pgbroker.middleware.{name}Middleware" for name in ("Logging", "Locale")],
     "POLL_MAX_SECONDS": 0.1,
 }
 
