@@ -39,7 +39,7 @@ def test_a_worker_and_its_children_run_only_the_discovered_tasks(broker_database
 
     assert in_child.result() not in (None, worker.pid)
     assert (redirected.result(), listed.result()) == ("redirected", "listed")
-    assert worker.has_logged("path=tests.django_tasks_backend.app.tasks.crash state=FAILED")
+    assert any(f"id={crashed.id}-" in line and "state=FAILED" in line for line in worker.lines)
     assert not late.status().is_finished
     [warning] = [line for line in producer.lines if "task.undiscovered" in line]
     assert "'tests.django_tasks_backend.functions'" in warning

@@ -409,3 +409,22 @@ def test_an_exit_hook_that_hangs_in_c_is_ended(site, ending):
 
     wait_until(lambda: worker.has_closed_output, "all processes exit", seconds=60)
     assert worker.has_logged("child.exit_timed_out") == (ending == "timeout")
+
+
+def test_a_child_starts_each_job_with_a_clean_session(site):
+    site.write(
+        jobs="""
+            from django.db import connection
+            @job("work", executor="process")
+            def work():
+                with connection.cursor() as cursor:
+                    say("found", *cursor.execute("select current_setting('search_path'), pg_backend_pid()").fetchone())
+                    cursor.execute("set search_path to acme")
+        """
+    )
+    site.enqueue("work"), site.enqueue("work")
+    worker = site.start("--until-empty", "--child-processes=1")
+
+    assert worker.wait() == 0
+    first, second = (line for line in worker.lines if line.startswith("found"))
+    assert first == second
