@@ -1,5 +1,6 @@
 """The admin pages of executions, which are the finished attempts of all jobs."""
 
+from contextlib import suppress
 from datetime import timedelta
 from typing import Any
 
@@ -23,6 +24,7 @@ from django_pgbroker.admin.display import (
 from django_pgbroker.admin.filters import JobTypeFilter, OutcomeFilter, QueueFilter
 from django_pgbroker.admin.job_list.filters import SinceFilter, TenantFilter, WorkerFilter
 from django_pgbroker.admin.pagination import KeysetChangeList
+from django_pgbroker.domain.errors import JobNotFound
 from django_pgbroker.domain.formatting import full_class_name
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import Execution
@@ -85,8 +87,12 @@ class ExecutionAdmin(ReadOnlyAdmin):
         return shorten_error(execution.error_class, execution.error_start) or execution.reason or NOTHING
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
+        from django_pgbroker.operations.queries.job_detail import find_job, find_job_secrets, redact_row
         from django_pgbroker.presenters.jobs import error_group_link
 
+        if obj.error_class or obj.reason:
+            with suppress(JobNotFound):  # An earlier release may have stored the error.
+                redact_row(obj, find_job_secrets(find_job(obj.job_id, obj._state.db)))
         sections = [Section(_("Execution"), self._facts(obj)), Section(_("Timing"), self._times(obj))]
         if obj.error_class or obj.reason:
             facts = [

@@ -14,7 +14,13 @@ from django_pgbroker.admin.rendering import HtmlRenderer
 from django_pgbroker.domain.job_logs import MAX_RECORDS
 from django_pgbroker.domain.text import make_lines_printable
 from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
-from django_pgbroker.operations.queries.job_detail import SHOWN_ROWS, JobDetail, read_job_detail
+from django_pgbroker.operations.queries.job_detail import (
+    SHOWN_ROWS,
+    JobDetail,
+    find_job_secrets,
+    read_job_detail,
+    redact_row,
+)
 from django_pgbroker.operations.queries.job_logs import read_latest_records
 from django_pgbroker.presenters.job_logs import Marker, explain_empty_log, with_markers
 from django_pgbroker.presenters.jobs import JobSection, job_sections
@@ -60,9 +66,8 @@ def _draw_log(detail: JobDetail) -> Section:
         size -= len(records.pop(0).message)
     if not records:
         return JobSection(_("Log"), remark=explain_empty_log(), permission="view_execution", layout="log")
-    remark, secrets = "", detail.secrets
-    for record in records:  # An earlier release may have stored it.
-        record.message = secrets.redact(record.message)
+    remark, secrets = "", find_job_secrets(job)
+    records = [redact_row(each, secrets) for each in records]
     lines = [{"marker": each.text} if isinstance(each, Marker) else _log_line(each) for each in with_markers(records)]
     if len(records) == MAX_RECORDS or size > _LOG_CHARACTERS / 2:
         remark = _("Run “manage.py pgbroker_jobs logs %(id)s” to see all stored records.") % {"id": job.pk}

@@ -1,6 +1,7 @@
 """Find and hide the credentials in a stored Celery task: in its call, its later steps and its headers."""
 
 import json
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import date, time
@@ -29,6 +30,9 @@ type FindParameters = Callable[[str], Sequence[str]]
 _OFFSETS = (0, 1, 3)
 
 _REPRS = ("argsrepr", "kwargsrepr")
+
+#: The start of a signature in a repr.
+_SIGNATURE = re.compile(r"\{'task': '([^']*)'")
 
 
 def find_in_call(call: Call, find_parameters: FindParameters) -> Iterator[tuple[Path, Any]]:
@@ -81,7 +85,8 @@ class TaskCredentials:
         changed: dict[str, Any] = {}
         if body is None:
             headers = headers | hide_reprs(self._task, headers, self._find_parameters)
-            if headers != self._headers and "body" in self._stored:
+            is_encoded = self._envelope.get("is_base64")  # A pickle can have credentials that its reprs don't show.
+            if (is_encoded or headers != self._headers) and "body" in self._stored:
                 changed["body"] = REDACTED
         elif (hidden := self._hide_body(secrets)) != list(body):
             changed["body"] = REDACTED if self._envelope.get("is_base64") else _write_json(hidden)
@@ -107,15 +112,27 @@ class TaskCredentials:
 
 def hide_reprs(task: str, headers: Mapping[str, Any], find_parameters: FindParameters) -> dict[str, str]:
     """Return ``argsrepr`` and ``kwargsrepr`` without credentials, when the values are not at hand."""
-    reprs = {name: hide_in_repr(text) for name in _REPRS if isinstance(text := headers.get(name), str)}
+    reprs = {
+        name: _cut_signatures(hide_in_repr(text), find_parameters)
+        for name in _REPRS
+        if isinstance(text := headers.get(name), str)
+    }
     if reprs.get("argsrepr", "()") not in ("()", "[]") and any(map(is_credential_name, find_parameters(task))):
-        call = read_reprs({"task": task, "argsrepr": headers["argsrepr"]})
+        call = read_reprs({"task": task, "argsrepr": reprs["argsrepr"]})
         if not call.args:
             reprs["argsrepr"] = f"('{REDACTED}', ...)"
         elif positions := _find_positions(call, find_parameters):
             args = [REDACTED if i in positions else each for i, each in enumerate(hide_credentials(call.args))]
             reprs["argsrepr"] = write_default_repr(args).replace(repr(...), "...")
     return reprs
+
+
+def _cut_signatures(text: str, find_parameters: FindParameters) -> str:
+    """End a repr at the first signature that can have a credential by position, as in the call of ``map()``."""
+    for found in _SIGNATURE.finditer(text):
+        if any(map(is_credential_name, find_parameters(found[1]))):
+            return f"{text[: found.end()]}, ...{'}' if text.startswith('{') else ')'}"
+    return text
 
 
 def _hide_text(text: str, secrets: Secrets) -> str:

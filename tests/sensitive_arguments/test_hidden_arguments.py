@@ -10,7 +10,7 @@ from uuid import UUID
 
 import pytest
 import sentry_sdk
-from celery import chain
+from celery import chain, chord, group
 from django.contrib.auth.models import Permission, User
 from django.core import mail
 from django.test import Client
@@ -24,6 +24,7 @@ from django_pgbroker.backend.handler import report_failure
 from django_pgbroker.domain.credentials import find_credentials, hide_in_repr, keep_credentials
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.models import ArchivedJob, AuditEntry, ErrorGroup, Execution, Job, JobLog, JobPayload, Limit
+from django_pgbroker.operations.actions.reveal import reveal_job
 from django_pgbroker.runtime import hidden_arguments
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.signals import job_cancelled, job_dead
@@ -31,7 +32,7 @@ from django_pgbroker.testing import run_jobs
 from tests.admin.pages import MODELS, detail_url, list_url
 from tests.alerts.conftest import site
 from tests.celery_broker.conftest import app
-from tests.celery_broker.helpers import job_of
+from tests.celery_broker.helpers import declare, job_of
 from tests.django_tasks_backend import api
 from tests.maintenance.connections import gateway, rows
 from tests.maintenance.test_error_groups import aggregate
@@ -69,8 +70,8 @@ def leak(value):
         except ConnectionError as error:
             logger.exception("handled")
             raise ExceptionGroup("both", [KeyError(value), error]) from None
-    except ExceptionGroup as group:
-        raise ValueError(f"refused {value}") from group
+    except ExceptionGroup as errors:
+        raise ValueError(f"refused {value}") from errors
 
 
 def sign_in(user, password):
@@ -374,16 +375,20 @@ def test_a_repr_is_hidden_without_its_values(text):
     assert "S3CRET" not in hide_in_repr(text)
 
 
-def test_the_page_redacts_what_an_earlier_release_stored(admin_client, rows):
+def test_a_job_is_shown_without_what_an_earlier_release_stored(admin_client, rows, run_until_empty):
     @job("shop.old", max_attempts=1)
     def old(pin):
-        raise ValueError(pin)
+        leak(pin)
 
     pk = old.enqueue(MARKER).id
-    run_jobs(raise_errors=False)
+    run_until_empty()
+    assert MARKER in command("jobs", "logs", pk)
     rows.run("update pgbroker.archived_job set arguments = %s::jsonb", json.dumps({"password": MARKER}))
 
-    assert MARKER not in admin_client.get(detail_url("job", pk), follow=True).text + command("jobs", "show", pk)
+    pages = [detail_url("job", pk), detail_url("execution", f"{pk}-{Execution.objects.get().lease_token}")]
+    shown = [admin_client.get(each, follow=True).text for each in pages]
+    for text in (*shown, command("jobs", "show", pk), command("jobs", "logs", pk)):
+        assert ("[redacted]" in text, MARKER in text) == (True, False)
 
 
 def test_arguments_in_a_file_are_redacted(configure):
@@ -411,3 +416,42 @@ def test_a_job_without_secrets_keeps_its_exception_and_variables(sentry):
     run_jobs(raise_errors=False)
 
     assert "order_id" in frames_of(sentry.events[0])[-1]["vars"]
+
+
+@pytest.mark.parametrize(
+    "send",
+    [
+        lambda first, step, only: first.apply_async(link=step.s(MARKER)),
+        lambda first, step, only: first.apply_async(link=step.si("alice", MARKER)),
+        lambda first, step, only: first.apply_async(link_error=only.si(MARKER)),
+        lambda first, step, only: chain(first.s(), group(step.s(MARKER), step.s(password=MARKER))).delay(),
+        lambda first, step, only: chord([first.s(), first.s()], step.s(MARKER)).delay(),
+        lambda first, step, only: chain(first.s(), chord([step.s(MARKER)], step.s(MARKER))).delay(),
+        lambda first, step, only: first.delay(callback=only.si(MARKER)),
+        lambda first, step, only: first.apply_async(link=only.si(MARKER), serializer="pickle"),
+        lambda first, step, only: only.map([MARKER]).delay(),
+        lambda first, step, only: step.starmap([("alice", MARKER)]).delay(),
+        lambda first, step, only: step.chunks([("alice", MARKER)], 1).delay(),
+        lambda first, step, only: step.delay("a" * 1010, MARKER * 5),
+        lambda first, step, only: step.delay({1: UUID(int=1)}, password=f"it's\\ {MARKER}\n\"ü"),
+        lambda first, step, only: step.apply_async(("alice", MARKER), argsrepr="(1, 2)"),
+        lambda first, step, only: step.apply_async(("alice", MARKER), serializer="pickle", argsrepr="(hidden)"),
+        lambda first, step, only: first.apply_async(headers={"Authorization": MARKER}),
+        lambda first, step, only: first.app.send_task("other.task", [{"credentials": {"a": [MARKER]}}], {"b": 1}),
+        lambda first, step, only: first.app.send_task("other.task", [Server("mail", MARKER)], serializer="pickle"),
+    ],
+)
+def test_each_part_of_a_celery_message_is_hidden(app, admin_client, send):
+    app.conf.accept_content = ["json", "pickle"]
+    first = declare(app, name="shop.first")(lambda callback=None: None)
+    step = declare(app, name="shop:step")(lambda user, password: None)
+    send(first, step, declare(app, name="shop.only")(lambda token: None))
+    ids = Job.objects.values_list("pk", flat=True)
+
+    shown = [admin_client.get(page).text for page in (list_url("job"), *(detail_url("job", pk) for pk in ids))]
+    stored = [jobs("show", str(pk), "--json").json["arguments"] for pk in ids]
+    assert MARKER[:4] not in str([shown, stored])
+    assert all(each["body"].startswith("[") for each in stored), "no encoded body is shown"
+    assert search(MARKER[:4]) == set()
+    assert all(f"job/{pk}/reveal/" in page for pk, page in zip(ids, shown[1:], strict=True))
+    assert all(reveal_job(pk, actor="ops", reason="ticket") for pk in ids)

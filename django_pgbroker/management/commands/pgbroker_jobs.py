@@ -36,7 +36,7 @@ from django_pgbroker.models import Job
 from django_pgbroker.operations.actions.results import ResultText
 from django_pgbroker.operations.enqueue.prepare import resolve_options
 from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
-from django_pgbroker.operations.queries.job_detail import SHOWN_ROWS, find_job, read_job
+from django_pgbroker.operations.queries.job_detail import SHOWN_ROWS, find_job, find_job_secrets, read_job, redact_row
 from django_pgbroker.operations.queries.job_list import (
     has_default_period,
     job_exists,
@@ -194,7 +194,8 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
         if options.json and options.follow:
             raise CommandError("--json prints one object. Remove --follow.", returncode=ExitCode.USAGE)
         job = find_job(options.id, options.database)
-        records = read_records(job.pk, options.database, follow=options.follow)
+        secrets = find_job_secrets(job)
+        records = (redact_row(each, secrets) for each in read_records(job.pk, options.database, follow=options.follow))
         if options.json:
             write_json(self.stdout, {"id": job.pk, "records": [encode_record(each) for each in records]})
         elif not write_records(self.stdout, records):

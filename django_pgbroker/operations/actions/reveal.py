@@ -8,7 +8,7 @@ from typing import Any
 from django.views.decorators.debug import sensitive_variables
 
 from django_pgbroker.domain.actions import REVEAL_JOB
-from django_pgbroker.domain.credentials import Path, write_path
+from django_pgbroker.domain.credentials import Path, is_redacted, write_path
 from django_pgbroker.domain.errors import ActionRefused
 from django_pgbroker.domain.sensitive import list_sensitive
 from django_pgbroker.operations.actions.permissions import require
@@ -16,7 +16,7 @@ from django_pgbroker.operations.actions.runner import performing
 from django_pgbroker.operations.actors import ActorLike, read_actor
 from django_pgbroker.operations.queries.job_detail import find_job, find_payload
 from django_pgbroker.runtime.encryption import decrypt_arguments, find_sensitive
-from django_pgbroker.runtime.hidden_arguments import find_hidden
+from django_pgbroker.runtime.hidden_arguments import find_hidden, hide_arguments
 from django_pgbroker.runtime.payloads import read_payload
 
 
@@ -33,7 +33,10 @@ def reveal_job(
         require(requester, REVEAL_JOB, queue=job.queue.name, tenant=job.tenant.name)
         stored = json.loads(read_payload(json.dumps(getattr(find_payload(job), "arguments", {}))))
         declared = {*find_sensitive(job.job_type.name), *list_sensitive(stored)}
-        values = _by_label(find_hidden(decrypt_arguments(stored, job.tenant.name), declared))
+        stored = decrypt_arguments(stored, job.tenant.name)
+        values = _by_label(find_hidden(stored, declared))
+        if isinstance(shown := hide_arguments(stored), dict) and is_redacted(shown.get("body")):
+            values.setdefault("body", stored["body"])  # An encoded Celery task is hidden as a whole.
         if not values:
             raise ActionRefused(f"Job {job.pk} has no hidden arguments.")
         after = {"revealed": list(values)}

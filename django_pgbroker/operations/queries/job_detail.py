@@ -101,10 +101,6 @@ class JobDetail:
         return redact_arguments(getattr(self.payload_row, "arguments", None), self.job.job_type.name)
 
     @property
-    def secrets(self) -> Secrets:
-        return find_secrets_in(getattr(self.payload_row, "arguments", None), find_sensitive(self.job.job_type.name))
-
-    @property
     def missing_key(self) -> str | None:
         """Why the last worker could not decrypt a job that is still waiting."""
         return self._find_wait(OutcomeCause.MISSING_KEY, WAITING_FOR_KEY)
@@ -180,6 +176,18 @@ def read_job_detail(job: Any, using: str | None = None) -> JobDetail:
     return replace(detail, wait_causes=_read_wait_causes(detail, database)) if detail.is_live else detail
 
 
+def find_job_secrets(job: Any) -> Secrets:
+    return find_secrets_in(getattr(find_payload(job), "arguments", None), find_sensitive(job.job_type.name))
+
+
+def redact_row[T](row: T, secrets: Secrets) -> T:
+    """Redact the free text of a job, an execution, a step or a log record in memory."""
+    for name in _FREE_TEXT if secrets else ():
+        if getattr(row, name, None):
+            setattr(row, name, secrets.redact_json(getattr(row, name)))
+    return row
+
+
 def _without_secrets(detail: JobDetail) -> JobDetail:
     """Redact what can repeat a hidden argument: a result, a step, a key, or an error that an earlier release stored."""
     for step in detail.steps:
@@ -187,12 +195,10 @@ def _without_secrets(detail: JobDetail) -> JobDetail:
             stored = getattr(detail.payload_row, "arguments", None)
             message = hide_arguments({"task_id": "", **(stored if isinstance(stored, dict) else {}), **step.result})
             step.result = {name: message[name] for name in step.result}
-    if not (secrets := detail.secrets):
+    if not (secrets := find_job_secrets(detail.job)):
         return detail
     for row in (detail.job, detail.payload_row, detail.last_failure, detail.stack, *detail.executions, *detail.steps):
-        for name in _FREE_TEXT:
-            if getattr(row, name, None):
-                setattr(row, name, secrets.redact_json(getattr(row, name)))
+        redact_row(row, secrets)
     waits = [
         replace(each, usage=each.usage._replace(key=secrets.redact(each.usage.key))) for each in detail.limit_waits
     ]
