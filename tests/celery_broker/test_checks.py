@@ -118,26 +118,14 @@ def test_harmless_transport_options_pass(app):
     assert messages("W025") == []
 
 
-def test_singleton_locks_need_an_expiry_and_their_own_url(app, install):
+def test_singleton_locks_need_their_own_url(app, install):
     install("celery_singleton")
-    assert len(messages("W026")) == 2
-
-    app.conf.singleton_backend_url = "redis://"
-    [message] = messages("W026")
-    assert "rollback" in message
-
-    app.conf.update(singleton_lock_expiry=60, singleton_backend_url=None, result_backend="redis://")
-    assert messages("W026") == []
-
-
-def test_once_locks_need_a_chosen_timeout(app, install):
-    install("celery_once")
-    assert messages("W026") == []
-
-    app.conf.ONCE = {"backend": "celery_once.backends.Redis", "settings": {"url": "redis://"}}
     assert len(messages("W026")) == 1
 
-    app.conf.ONCE["settings"]["default_timeout"] = 60
+    app.conf.singleton_backend_url = "redis://"
+    assert messages("W026") == []
+
+    app.conf.update(singleton_backend_url=None, result_backend="redis://")
     assert messages("W026") == []
 
 

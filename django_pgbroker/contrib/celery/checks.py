@@ -173,28 +173,12 @@ def _find_ignored(conf: Any) -> Iterator[tuple[str, str]]:
 
 
 def _find_locks(conf: Any) -> Iterator[tuple[str, str]]:
-    """Find the packages that take a lock outside the database when a task is sent, and release it when it has run."""
-    cause = "takes its lock when a task is sent. A rollback discards the task, but the lock stays"
-    fix = (
-        "Send these tasks with transaction.on_commit(), and add this check's ID to SILENCED_SYSTEM_CHECKS. Or limit "
-        "how long a lock lasts:"
-    )
-    if find_spec("celery_singleton"):
-        if not conf.get("singleton_lock_expiry"):
-            yield (
-                f"celery-singleton {cause} forever, so later calls do nothing.",
-                f"{fix} set Celery's setting {spell(conf, 'singleton_lock_expiry')}, or lock_expiry on each task.",
-            )
-        has_backend = conf.get("singleton_backend_url") or conf.get("singleton_backend_class")
-        if not (has_backend or str(conf.result_backend).startswith("redis://")) and is_pgbroker_url(conf.broker_url):
-            yield (
-                "celery-singleton stores its locks at the broker URL, which is no longer Redis.",
-                f"Set Celery's setting {spell(conf, 'singleton_backend_url')} to a Redis URL.",
-            )
-    if find_spec("celery_once") and (once := conf.get("ONCE")) and not once.get("settings", {}).get("default_timeout"):
+    has_backend = conf.get("singleton_backend_url") or conf.get("singleton_backend_class")
+    has_redis = has_backend or str(conf.result_backend).startswith("redis://")
+    if find_spec("celery_singleton") and not has_redis and is_pgbroker_url(conf.broker_url):
         yield (
-            f"celery-once {cause}, so later calls are refused until it expires, by default after an hour.",
-            f"{fix} set 'default_timeout' in the 'settings' of Celery's setting {spell(conf, 'ONCE')}.",
+            "celery-singleton stores its locks at the broker URL, which is no longer Redis.",
+            f"Set Celery's setting {spell(conf, 'singleton_backend_url')} to a Redis URL.",
         )
 
 

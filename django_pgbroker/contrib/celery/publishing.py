@@ -1,10 +1,13 @@
 """Store a task message as a job, in the caller's transaction."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
+from celery.app.task import Task
+from django.db import connections
 from kombu.exceptions import ContentDisallowed
 from kombu.serialization import prepare_accept_content
 
@@ -27,6 +30,7 @@ from django_pgbroker.operations.enqueue.pipeline import run_pipeline
 from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_options
 from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.db.second_connections import NoSecondConnection
+from django_pgbroker.runtime.django_internals import atomic_blocks, is_test_case_block
 from django_pgbroker.runtime.running_job import running_claim
 
 _PICKLE = "application/x-python-serialize"
@@ -53,6 +57,10 @@ def publish(message: TaskMessage) -> None:
     must_outlast_task = _continues_current_task(message)
     if must_outlast_task and (hold := hold_message.get()) and hold(message):
         return
+    if not must_outlast_task and _may_hold_lock(message) and _can_leave_transaction():
+        with suppress(NoSecondConnection):  # In the transaction, the task at least runs after a commit.
+            _send(message, run_outside_transaction)
+            return
     deferred = deferred_messages.get()
     try:
         _send(
@@ -75,6 +83,28 @@ def _send(message: TaskMessage, use: Use[Any]) -> None:
             outlast_refusal(store, use)
         else:
             use(store)
+
+
+def _may_hold_lock(message: TaskMessage) -> bool:
+    """Return whether a task's class acts both when the task is sent and when it has succeeded.
+
+    That is how a lock outside the database is taken and released. A rollback of the task would leave the lock.
+    """
+    kind = type(get_app().tasks.get(message.task_name))
+
+    def overrides(name: str) -> bool:
+        return getattr(kind, name) is not getattr(Task, name)
+
+    return (
+        issubclass(kind, Task) and overrides("apply_async") and (overrides("on_success") or overrides("after_return"))
+    )
+
+
+def _can_leave_transaction() -> bool:
+    """A job on a second connection would outlast a ``TestCase``. An inline job could wait for its sender's locks."""
+    settings = get_settings()
+    blocks = (block for alias in settings.databases for block in atomic_blocks(connections[alias]))
+    return not (settings.inline or any(map(is_test_case_block, blocks)))
 
 
 def _continues_current_task(message: TaskMessage) -> bool:

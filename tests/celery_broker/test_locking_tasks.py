@@ -1,0 +1,87 @@
+"""A task that takes a lock when it is sent, as with celery-singleton and celery-once, outlasts a rollback."""
+
+from unittest import mock
+
+import pytest
+from celery import Task
+from django.db import connection, transaction
+
+from django_pgbroker import tenant
+from django_pgbroker.models import Job
+from django_pgbroker.testing import run_jobs
+from tests.celery_broker.helpers import declare
+
+
+def make_base(*hooks):
+    locks = set()
+
+    def apply_async(self, *args, **kwargs):
+        if self.name not in locks:
+            locks.add(self.name)
+            Task.apply_async(self, *args, **kwargs)
+
+    def release(self, *_):
+        locks.discard(self.name)
+
+    return type("Base", (Task,), {name: apply_async if name == "apply_async" else release for name in hooks})
+
+
+@pytest.fixture
+def locking(app):
+    return declare(app, name="shop.sync", base=make_base("apply_async", "on_success"))(lambda: None)
+
+
+def send_and_roll_back(task):
+    with transaction.atomic():
+        task.delay()
+        transaction.set_rollback(True)
+
+
+@pytest.mark.parametrize("hook", ["on_success", "after_return"])
+def test_it_runs_and_can_be_sent_again(app, hook):
+    task = declare(app, name="shop.sync", base=make_base("apply_async", hook))(lambda: None)
+
+    send_and_roll_back(task)
+    task.delay()
+    assert len(run_jobs()) == 1
+
+    task.delay()
+    assert len(run_jobs()) == 1
+
+
+@pytest.mark.parametrize("hooks", [(), ("apply_async", "on_failure"), ("on_success", "after_return")], ids=str)
+def test_other_task_classes_join_the_transaction(app, hooks):
+    send_and_roll_back(declare(app, name="shop.plain", base=make_base(*hooks))(lambda: None))
+    assert not Job.objects.exists()
+
+
+def test_it_keeps_its_tenant(locking, settings):
+    settings.PGBROKER = {"TENANCY": True}
+    with tenant("acme"):
+        send_and_roll_back(locking)
+        assert Job.objects.get().tenant.name == "acme"
+
+
+def test_it_does_not_outlast_a_test_case(locking):
+    block = transaction.atomic()
+    block._from_testcase = True
+    with block:
+        with transaction.atomic():
+            locking.delay()
+        assert Job.objects.exists()
+        transaction.set_rollback(True)
+    assert not Job.objects.exists()
+
+
+def test_it_joins_the_transaction_without_a_second_connection(locking, monkeypatch):
+    monkeypatch.setattr("django_pgbroker.runtime.db.second_connections.WAIT_SECONDS", 0.1)
+    connection.close()
+    pool = {"min_size": 1, "max_size": 1, "timeout": 2}
+    with mock.patch.dict(connection.settings_dict, CONN_MAX_AGE=0, OPTIONS={"pool": pool}):
+        try:
+            with transaction.atomic():
+                locking.delay()
+        finally:
+            connection.close()
+            connection.close_pool()
+    assert Job.objects.count() == 1
