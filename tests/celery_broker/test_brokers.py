@@ -28,10 +28,16 @@ pytestmark = pytest.mark.slow
 RELAY = "pgbroker.outbox.relay"
 
 
+def limit_size(rabbitmq, size):
+    """RabbitMQ 4 reads the second copy."""
+    code = f"application:set_env(rabbit, max_message_size, {size}), persistent_term:put(max_message_size, {size})."
+    rabbitmq.control("eval", code)
+
+
 @pytest.fixture(scope="module")
 def rabbitmq(tmp_path_factory):
     with RabbitMQ(tmp_path_factory.mktemp("rabbitmq")) as server:
-        server.start().control("eval", "application:set_env(rabbit, max_message_size, 16777216).")
+        limit_size(server.start(), 16 * 1024 * 1024)
         yield server
 
 

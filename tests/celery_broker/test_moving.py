@@ -78,6 +78,15 @@ def move(*arguments, status=0):
     return output.getvalue()
 
 
+def try_move(*arguments):
+    """Return the exit status."""
+    try:
+        call_command("pgbroker_move_tasks", *arguments, stdout=StringIO(), stderr=StringIO())
+    except CommandError as error:
+        return error.returncode
+    return 0
+
+
 def send(task, url, count=1, **options):
     with task.app.connection_for_write(url, transport_options={"confirm_publish": True}) as other:
         return [task.apply_async((number,), connection=other, **options) for number in range(count)]
@@ -305,12 +314,11 @@ def test_a_target_that_fills_up_keeps_the_rest_here(app, queue, echo, rabbitmq):
 
 
 def test_a_target_that_stops_reading_for_a_while_gets_each_task_once(queue, echo, broker, monkeypatch):
-    # The second batch is larger than the sockets' buffers.
-    sent = [echo.delay("x" * size).id for size in (1, 60_000) for _ in range(BATCH)]
+    sent = [echo.delay("x" * size).id for size in [1] * BATCH + [8_000_000]]  # More than the sockets' buffers.
     original, resume = outbound._send, Timer(4, broker.process.send_signal, [signal.SIGCONT])
 
     def stall(progress, *arguments):
-        if progress.moved:  # The queue is declared, so the whole batch is sent without a reply.
+        if progress.moved:
             broker.process.send_signal(signal.SIGSTOP)
             resume.start()
         return original(progress, *arguments)
@@ -369,7 +377,8 @@ def test_text_that_is_no_message_stays_in_redis(queue, echo, redis, client):
 
 
 @pytest.mark.usefixtures("queue", "echo")
-def test_redis_queues_are_found_but_those_of_others_stay(app, redis, client, settings):
+def test_only_the_redis_queues_that_the_project_names_move(app, redis, client, settings):
+    """Another environment of the same project has the same tasks."""
     settings.PGBROKER = {"CELERY_BROKERS": {"kept": redis.url}}
     with app.connection_for_write(redis.url) as other:
         producer = other.Producer()
@@ -379,9 +388,10 @@ def test_redis_queues_are_found_but_those_of_others_stay(app, redis, client, set
     client.lpush("cache", "text")
 
     assert "'theirs'" in move(redis.url, OWN, status=3)
-    assert stored_ids() == ["unnamed"]
-    move(redis.url, OWN, "-Q", "theirs")
-    assert (stored_ids(), ids_of(redis.take("kept")), client.llen("cache")) == (["unnamed", "theirs"], ["kept"], 1)
+    move(redis.url, OWN, "--unacked", status=3)
+    assert stored_ids() == []
+    move(redis.url, OWN, "-Q", "theirs,unnamed")
+    assert (stored_ids(), ids_of(redis.take("kept")), client.llen("cache")) == (["theirs", "unnamed"], ["kept"], 1)
 
 
 def test_the_transport_options_of_redis_apply(app, queue, echo, redis, client):
@@ -408,7 +418,7 @@ def test_a_queue_of_redis_can_end_like_a_priority(app, queue, echo, redis, name)
         for priority in (0, 4):
             other.Producer().publish(message.body, headers=message.headers, routing_key=name, priority=priority)
 
-    move(redis.url, OWN)
+    move(redis.url, OWN, "-Q", name)
 
     assert [JobPayload.objects.count(), *{find_message(job.pk).queue for job in Job.objects.all()}] == [2, name]
 
@@ -545,20 +555,23 @@ def test_workers_skip_a_batch_on_its_way_in(queue, echo, broker, monkeypatch):
     assert (stored_ids(), ids_of(taken)) == (sent[:BATCH], sent[BATCH:])
 
 
-def test_two_moves_from_one_broker_lose_nothing(queue, echo, broker, monkeypatch):
+@pytest.mark.parametrize("step", ["before", "after"])
+def test_two_moves_from_one_broker_store_each_task_once(queue, echo, broker, monkeypatch, step):
     sent = [each.id for each in send(echo, broker.url, 2 * BATCH + 1)]
-    original = inbound.run_pipeline
+    original = inbound._store
+    monkeypatch.setattr("django_pgbroker.contrib.celery.moving.rabbitmq._LOCK_SECONDS", 0)
 
-    def interfere(jobs):
-        monkeypatch.setattr(inbound, "run_pipeline", original)
-        in_thread(move, broker.url, OWN)
-        original(jobs)
+    def interfere(*arguments):
+        monkeypatch.setattr(inbound, "_store", original)
+        receipts = original(*arguments) if step == "after" else None
+        # RabbitMQ doesn't count the messages that the first move holds.
+        in_thread(lambda: move(broker.url, OWN, status=0 if broker.scheme == "redis" else 3))
+        return receipts or original(*arguments)
 
-    monkeypatch.setattr(inbound, "run_pipeline", interfere)
+    monkeypatch.setattr(inbound, "_store", interfere)
     move(broker.url, OWN)
 
-    assert set(stored_ids()) == set(sent)
-    assert Job.objects.count() <= len(sent) + BATCH
+    assert sorted(stored_ids()) == sorted(sent)
 
 
 #: Sends itself a signal before or after a step of the second batch.
@@ -584,13 +597,13 @@ execute_from_command_line(["manage.py", "pgbroker_move_tasks", *arguments])
 
 
 @pytest.mark.parametrize(
-    "case", [("before", signal.SIGKILL, 0), ("after", signal.SIGKILL, BATCH), ("after", signal.SIGTERM, 0)], ids=str
+    "case", [("before", signal.SIGKILL), ("after", signal.SIGKILL), ("after", signal.SIGTERM)], ids=str
 )
 @pytest.mark.parametrize("is_inbound", [True, False])
-def test_an_interrupted_move_loses_nothing(queue, echo, broker, is_inbound, case):
-    when, number, repeated = case
+def test_an_interrupted_move_repeats_and_loses_nothing(queue, echo, broker, is_inbound, case):
+    when, number = case
     sent = [each.id for each in send(echo, broker.url if is_inbound else OWN, 2 * BATCH + 1)]
-    step, urls = (("inbound", "run_pipeline"), (broker.url, OWN))
+    step, urls = (("inbound", "_store"), (broker.url, OWN))
     if not is_inbound:
         step, urls = ("outbound", "_send"), urls[::-1]
     environment = {"DJANGO_SETTINGS_MODULE": "tests.celery_broker.settings", "SCENARIO_CELERY": json.dumps({})}
@@ -605,8 +618,7 @@ def test_an_interrupted_move_loses_nothing(queue, echo, broker, is_inbound, case
 
     wait_until(is_finished, "all tasks have moved")
     arrived = stored_ids() if is_inbound else ids_of(broker.take(queue))
-    assert set(arrived) == set(sent)
-    assert len(arrived) <= len(sent) + repeated
+    assert sorted(arrived) == sorted(sent)
 
 
 def test_redis_restores_the_batch_of_a_move_that_is_never_finished(queue, echo, redis, monkeypatch):

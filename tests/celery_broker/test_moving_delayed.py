@@ -7,11 +7,23 @@ import kombu
 import pytest
 
 from django_pgbroker import postpone_jobs
-from django_pgbroker.contrib.celery.moving.rabbitmq import DELAY_QUEUES
+from django_pgbroker.contrib.celery.moving import inbound
+from django_pgbroker.contrib.celery.moving.rabbitmq import DELAY_QUEUES, RabbitSource
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import DeadLetter, Job
 from django_pgbroker.testing import run_jobs
-from tests.celery_broker.test_moving import NEXT_MONTH, OWN, ids_of, move, queue, rabbitmq, redis, send, stored_ids
+from tests.celery_broker.test_moving import (
+    NEXT_MONTH,
+    OWN,
+    ids_of,
+    move,
+    queue,
+    rabbitmq,
+    redis,
+    send,
+    stored_ids,
+    try_move,
+)
 from tests.maintenance.waiting import wait_until
 
 __all__ = ["queue", "rabbitmq", "redis"]
@@ -71,6 +83,38 @@ def test_a_delayed_task_moves_in(app, queue, echo, rabbitmq, other):
     assert (job.queue.name, job.available_at, job.state) == (queue, NEXT_MONTH, JobState.SCHEDULED)
 
 
+@pytest.mark.parametrize(("level", "status"), [(10, 0), (27, 3)])
+def test_a_task_that_changes_its_delay_queue_is_moved_or_listed(
+    app, queue, echo, rabbitmq, other, *, monkeypatch, level, status
+):
+    delay(other, app.amqp.as_task_v2("first", "shop.echo"), 2**20, queue)
+    original = inbound._store
+
+    def store(*arguments):
+        monkeypatch.setattr(inbound, "_store", original)
+        delay(other, app.amqp.as_task_v2("second", "shop.echo"), 2**level, queue)
+        return original(*arguments)
+
+    monkeypatch.setattr(inbound, "_store", store)
+    move(rabbitmq.url, OWN, status=status)
+
+    assert stored_ids() == (["first"] if status else ["first", "second"])
+
+
+def test_a_stored_task_is_recognized_after_its_delay(app, quorum, echo, rabbitmq, other, *, monkeypatch):
+    quorum(other.default_channel).declare()
+    delays.bind_queue_to_native_delayed_delivery_exchange(other, quorum)
+    delay(other, app.amqp.as_task_v2("once", "shop.echo"), 3, quorum.routing_key)
+    with monkeypatch.context() as patch:
+        patch.setattr(RabbitSource, "remove", Mock(side_effect=ConnectionError))
+        wait_until(lambda: try_move(rabbitmq.url, OWN) == 1, "the task is stored")
+    wait_until(lambda: other.default_channel.queue_declare(quorum.name, passive=True).message_count, "it is due")
+
+    move(rabbitmq.url, OWN)
+
+    assert stored_ids() == ["once"]
+
+
 def test_a_task_stays_until_a_worker_has_set_up_delayed_delivery(quorum, echo, rabbitmq):
     later = echo.apply_async(eta=NEXT_MONTH)
 
@@ -127,7 +171,7 @@ def test_tasks_that_cannot_be_delayed_do_not_stop_the_others(quorum, echo, rabbi
     later = [echo.apply_async(eta=NEXT_MONTH).id for _ in range(10)]
     due = echo.delay()
 
-    rabbitmq.control("set_permissions", "tester", ".*", ".*", f"^{quorum.name}$")
+    rabbitmq.control("set_permissions", "tester", ".*", ".*", f"^{quorum.name}$|^pgbroker-move")
     try:
         output = move(OWN, rabbitmq.url, status=3)
     finally:

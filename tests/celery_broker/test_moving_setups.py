@@ -7,7 +7,8 @@ import pytest
 from django.db import connection
 
 from django_pgbroker import all_tenants, tenant
-from tests.celery_broker.test_moving import OWN, ids_of, move, queue, redis, stored_ids
+from django_pgbroker.contrib.celery.moving.redis import RedisSource
+from tests.celery_broker.test_moving import OWN, ids_of, move, queue, redis, send, stored_ids
 from tests.pgbouncer.conftest import bouncer, routed_through, start_bouncer
 from tests.row_level_security.roles import applied_roles, roles
 
@@ -74,3 +75,16 @@ def test_a_move_must_see_every_tenant(echo, queue, redis, roles, *, role, name, 
 
     with all_tenants():
         assert (ids_of(redis.take(queue)), stored_ids()) == (([], [result.id]) if status else ([result.id], []))
+
+
+def test_an_operator_recognizes_stored_tasks(echo, queue, redis, roles, monkeypatch):
+    [result] = send(echo, redis.url, headers={"pgbroker_tenant": "acme"})
+
+    with roles.login("operator"):
+        with monkeypatch.context() as patch:
+            patch.setattr(RedisSource, "remove", lambda *_: [])
+            move(redis.url, OWN, status=3)
+        move(redis.url, OWN)
+
+    with tenant("acme"):
+        assert stored_ids() == [result.id]

@@ -27,8 +27,9 @@ _PROGRESS_SECONDS = 1.0
 class Command(AllDatabasesCommand):
     help = (
         "Move Celery's waiting tasks from Redis or RabbitMQ to pgbroker://, or back, and list what is left. A task "
-        "leaves its source only after the target has confirmed it. If the command is killed, run it again: no task is "
-        "lost, and at most 100 are repeated. The exit status is 0 if no unfinished task is left, and 3 otherwise."
+        "leaves its source only after the target has stored it. If the command fails or is killed, run it again: it "
+        "recognizes the tasks that are already stored. The exit status is 0 if a final count finds no unfinished "
+        "task, and 3 otherwise."
     )
     examples = """
 manage.py pgbroker_move_tasks redis://localhost:6379/0 pgbroker://
@@ -43,7 +44,7 @@ manage.py pgbroker_move_tasks pgbroker:// amqp://localhost --queues mail,reports
             "-Q",
             default="",
             metavar="NAMES",
-            help="Move only these of Celery's queues, separated by commas. Defaults to all of this project's queues.",
+            help="Move only these of Celery's queues, separated by commas. Defaults to those that your project names.",
         )
         parser.add_argument(
             "--unacked",
@@ -64,7 +65,7 @@ manage.py pgbroker_move_tasks pgbroker:// amqp://localhost --queues mail,reports
         self._shown_at = time.monotonic() if options.verbosity else float("inf")
         queues = frozenset(filter(None, map(str.strip, options.queues.split(","))))
         move = _make_move(queues, stopping.drain, self._show_progress)
-        # Ctrl-C and SIGTERM wait for the end of the batch, so that they repeat no task.
+        # Ctrl-C and SIGTERM wait for the end of the batch, so that no task is in both brokers.
         with stopping.on_signals() if threading.current_thread() is threading.main_thread() else nullcontext():
             try:
                 _run_move(move, options.source, options.target, takes_unacked=options.unacked)

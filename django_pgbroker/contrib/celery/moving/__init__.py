@@ -1,9 +1,11 @@
 """Move waiting tasks between ``pgbroker://`` and Redis or RabbitMQ, for ``manage.py pgbroker_move_tasks``.
 
-A task leaves its source only after the target has confirmed it, so a kill can repeat one batch but loses nothing.
-``celery migrate`` can't promise that: it pops a message from Redis before it stores it anywhere, doesn't wait for
-RabbitMQ's confirmation, and skips the tasks that Redis holds for a killed worker.
+Both directions take three steps, so a move can be repeated at any point:
 
-``outbound`` sends jobs to one of the ``targets``. ``inbound`` stores what it reads from ``redis`` or ``rabbitmq``.
-``routes`` tells which of the app's queues a message is for.
+1. The target stores a task and its receipt, atomically. A task that already has a receipt isn't stored again.
+2. The task is removed from its source.
+3. The receipt is deleted, because an equal message that follows is another task.
+
+``inbound`` stores what it reads from ``redis`` or ``rabbitmq``. ``outbound`` sends jobs to a ``redis_target`` or a
+``rabbitmq_target``. ``routes`` tells which of the app's queues a message is for.
 """

@@ -15,7 +15,7 @@ from django_pgbroker.domain.destinations import Destination
 from django_pgbroker.domain.errors import DeliveryFailed, InvalidOption, PgbrokerError
 from django_pgbroker.domain.formatting import counted
 
-#: The most tasks that are in both brokers at any time, and so the most that a kill can repeat.
+#: The most tasks that are in both brokers at any time.
 BATCH = 100
 
 #: A batch also ends once its messages have this size.
@@ -31,6 +31,10 @@ class Left(NamedTuple):
 
     text: str
     is_unfinished: bool = True
+
+
+class MoveInProgress(PgbrokerError):
+    """Another move is using the broker."""
 
 
 @dataclass
@@ -93,19 +97,28 @@ def read_broker(url: str) -> Destination:
     return Destination("broker", kind, url, celery=True, timeout=_TIMEOUT_SECONDS)
 
 
-def connect(broker: Destination) -> Any:
+@contextmanager
+def connect(broker: Destination) -> Iterator[Any]:
     """Connect with the app's settings for TLS, logins and transport options, as its workers would."""
     options: dict[str, Any]
     if broker.kind == "redis":
         options = {"socket_timeout": broker.timeout, "socket_connect_timeout": broker.timeout}
     else:
-        options = {"confirm_publish": False}  # The sender waits for the confirmations of a whole batch.
-        # py-amqp's own limit is a second. If RabbitMQ stopped reading for longer, part of a batch would be repeated.
+        options = {"confirm_publish": False}  # A channel can't have both confirmations and transactions.
+        # py-amqp's own limit is a second. RabbitMQ stops reading for longer if a client is too fast.
         if option := getattr(socket, "TCP_USER_TIMEOUT", None):
             own = get_app().conf.broker_transport_options.get("socket_settings") or {}
             options["socket_settings"] = {option: int(broker.timeout * 1000), **own}
     connection = get_app().connection_for_write(broker.url, transport_options=options)
-    return connection.ensure_connection(max_retries=0, reraise_as_library_errors=False)
+    try:
+        connection.ensure_connection(max_retries=0, reraise_as_library_errors=False)
+        if broker.kind == "rabbitmq":
+            connection.connection.sock.settimeout(connection.transport_options.get("read_timeout") or broker.timeout)
+        yield connection
+        connection.release()
+    except BaseException:
+        connection.collect()  # release() would wait for a broker that may not respond.
+        raise
 
 
 @contextmanager

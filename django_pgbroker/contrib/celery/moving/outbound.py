@@ -3,8 +3,9 @@
 import json
 from bisect import bisect
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import suppress
 from datetime import UTC
+from importlib import import_module
 from typing import Any
 
 from django.db import transaction
@@ -17,9 +18,11 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery import beat, brokers
 from django_pgbroker.contrib.celery.job_types import find_job_type
 from django_pgbroker.contrib.celery.messages import TaskMessage
-from django_pgbroker.contrib.celery.moving.move import BATCH, BATCH_BYTES, Left, Move, reporting_errors
-from django_pgbroker.contrib.celery.moving.targets import RabbitTarget, RedisTarget, Target
-from django_pgbroker.contrib.celery.queues import find_job_queue
+from django_pgbroker.contrib.celery.moving.inbound import prepare_moved_task
+from django_pgbroker.contrib.celery.moving.move import BATCH, BATCH_BYTES, Left, Move, connect, reporting_errors
+from django_pgbroker.contrib.celery.moving.rabbitmq_target import RabbitTarget
+from django_pgbroker.contrib.celery.moving.target import Outgoing, Target
+from django_pgbroker.contrib.celery.queues import find_job_queue, load_default_name
 from django_pgbroker.contrib.celery.retries import read_attempt
 from django_pgbroker.contrib.celery.revocations import cancel_for_celery, is_revoked
 from django_pgbroker.domain.destinations import Destination
@@ -33,12 +36,13 @@ from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.maintenance.reclaim import Reclaimer
 from django_pgbroker.maintenance.runner import MaintenanceRunner
-from django_pgbroker.models import DeadLetter, Job, JobPayload, JobStep, JobType, Queue
+from django_pgbroker.models import DeadLetter, Installation, Job, JobPayload, JobStep, JobType, Queue
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.actions.jobs import cancel_jobs
-from django_pgbroker.outbox.message import Message
+from django_pgbroker.operations.enqueue.pipeline import run_pipeline
 from django_pgbroker.runtime.payloads import read_payload
 from django_pgbroker.runtime.signal_sender import flush_signals
+from django_pgbroker.store.move_receipts import make_digest
 from django_pgbroker.store.progress import CURSOR
 
 # A join would lock the other rows too.
@@ -65,18 +69,56 @@ _SMALL_BYTES = 2_000
 def move_out(move: Move, broker: Destination) -> None:
     """Move the tasks that are waiting now. Workers may keep running, because they skip the jobs that this locks."""
     aliases = get_settings().databases
-    sender = RedisTarget(broker) if broker.kind == "redis" else RabbitTarget(broker)
-    with closing(sender):
-        with reporting_errors(broker):
-            sender.open()
+    with reporting_errors(broker), connect(broker) as connection:
+        target = _open_target(move, broker, connection)
+        _finish_earlier_moves(move, target)
         for alias in aliases:
             _reclaim(move, alias)
         found = {alias: _find_movable(move, alias).aggregate(n=Count("pk"), last=Max("pk")) for alias in aliases}
         move.total = sum(each["n"] for each in found.values())
         for alias in aliases:
-            _move_jobs(move, sender, _find_movable(move, alias), found[alias]["last"] or 0)
+            _move_jobs(move, target, _find_movable(move, alias), found[alias]["last"] or 0)
+        target.finish()
     for alias in aliases:
         move.left += _list_left(move, alias)
+    # Those counts are separate statements, and can all miss a job that changes its state in between.
+    remaining = (Job.objects.using(alias).filter(_IS_TASK, _in_queues(move)).exists() for alias in aliases)
+    if not any(each.is_unfinished for each in move.list_left()) and any(remaining):
+        move.left.append(Left("Tasks that workers are handling. Stop them, and run this command again."))
+
+
+def _open_target(move: Move, broker: Destination, connection: Any) -> Target:
+    salt = Installation.objects.using(get_settings().database).values_list("key_salt", flat=True).first()
+    receipts = f"pgbroker-move.{make_digest(str(salt).encode())}"  # Other projects can share the broker.
+    if broker.kind == "rabbitmq":
+        return RabbitTarget(move, broker, connection, receipts)
+    # Its library may not be installed.
+    target: Target = import_module(f"{__package__}.redis_target").RedisTarget(broker, connection, receipts)
+    return target
+
+
+def _make_receipt(job: Job) -> str:
+    """A later attempt has another message, and a database that was restored from a backup uses IDs again."""
+    return f"{job.pk} {job.attempt} {job.created_at.timestamp()}"
+
+
+def _finish_earlier_moves(move: Move, target: Target) -> None:
+    """Cancel the jobs whose tasks the broker has already stored. This waits for a move that is still sending them."""
+    if not (receipts := target.list_receipts()):
+        return
+    ids = [int(each.partition(" ")[0]) for each in receipts]
+    for alias in get_settings().databases:
+        with transaction.atomic(alias):
+            jobs = Job.objects.using(alias).filter(_IS_WAITING, pk__in=ids).select_for_update(no_key=True)
+            moved = [job.pk for job in jobs.order_by("pk") if _make_receipt(job) in receipts]
+            _cancel_moved(target, moved, alias)
+        move.advance(len(moved))
+    target.forget(receipts)
+
+
+def _cancel_moved(target: Target, job_ids: list[int], alias: str) -> None:
+    if job_ids:
+        cancel_for_celery(job_ids, f"moved to {target.broker.product}", alias)
 
 
 def _reclaim(move: Move, alias: str) -> None:
@@ -97,23 +139,23 @@ def _find_movable(move: Move, alias: str) -> QuerySet[Job]:
     return jobs.exclude(_IS_PAUSED | _IS_QUARANTINED)
 
 
-def _move_jobs(move: Move, sender: Target, jobs: QuerySet[Job], last_id: int) -> None:
+def _move_jobs(move: Move, target: Target, jobs: QuerySet[Job], last_id: int) -> None:
     """List many IDs at once, because without statistics, each such query sorts all remaining jobs."""
     listing, after = jobs.filter(pk__lte=last_id).order_by("pk").values_list("pk", flat=True), 0
     while ids := list(listing.filter(pk__gt=after)[:_LISTED_IDS]):
         while batch := ids[(start := bisect(ids, after)) : start + BATCH]:
             if move.stop.is_set():
                 return
-            after = _move_batch(move, sender, jobs.filter(pk__in=batch)) or batch[-1]
+            after = _move_batch(move, target, jobs.filter(pk__in=batch)) or batch[-1]
 
 
-def _move_batch(move: Move, sender: Target, jobs: QuerySet[Job]) -> int:
+def _move_batch(move: Move, target: Target, jobs: QuerySet[Job]) -> int:
     """Return the ID of the last job that fitted into the batch, or 0 if there was none."""
-    alias, broker = jobs.db, sender.destination
+    alias, broker = jobs.db, target.broker
     with transaction.atomic(alias):
         locking = jobs.select_for_update(skip_locked=True, no_key=True)
         ids = list(locking.order_by("pk").values_list("pk", flat=True))
-        messages: dict[Message, Job] = {}
+        batch: list[Outgoing] = []
         revoked, size, last_id = [], 0, 0
         for job in _read_jobs(alias, ids):
             if size >= BATCH_BYTES:
@@ -121,44 +163,41 @@ def _move_batch(move: Move, sender: Target, jobs: QuerySet[Job]) -> int:
             last_id, stored = job.pk, job.stored or _read_arguments(alias, job.pk)
             try:
                 task = _read_task(job, stored)
-                message = sender.prepare(job.pk, task)
+                message = target.prepare(job.pk, task)
             except Exception as error:
                 move.refuse(job.queue_name, f"Job {job.pk}", broker.redact(str(error)))
                 continue
             if is_revoked(task, _as_claim(job)):
                 revoked.append(job.pk)
             else:
-                messages[message] = job
+                batch.append(Outgoing(job.pk, _make_receipt(job), task, message))
                 size += len(task.body)
-        confirmed, failure = _send(move, sender, messages)
-        if confirmed:
-            cancel_for_celery(confirmed, f"moved to {broker.product}", alias)
+        confirmed, failure = _send(move, target, batch)
+        _cancel_moved(target, [each.job_id for each in confirmed], alias)
+        for task in (dropped := target.take_dropped()):
+            run_pipeline([prepare_moved_task(task, knows_queues=load_default_name())])
         if revoked:  # The other broker's workers would run them.
             cancel_jobs(revoked, actor="celery", reason="revoked", using=alias)
-    move.advance(len(confirmed))
-    if failure:
-        with reporting_errors(broker):
-            raise failure
+    move.advance(len(confirmed) - len(dropped))
+    if failure:  # The next move needs the receipt of a task whose reply was lost.
+        raise failure
+    target.forget([each.receipt for each in confirmed])
     return last_id
 
 
-def _send(move: Move, sender: Target, messages: dict[Message, Any]) -> tuple[list[int], Exception | None]:
-    """Return the IDs of the confirmed jobs, which must be cancelled even if there is an error."""
-    confirmed: list[int] = []
-    failure = None
-    try:
-        while messages and not failure:
-            for message, error in sender.send(list(messages)):
-                job = messages.pop(message)
-                if isinstance(error, Discard):
-                    move.refuse(job.queue_name, f"Job {job.pk}", error)
-                elif error:
-                    failure = error
-                else:
-                    confirmed.append(job.pk)
-    except Exception as error:
-        failure = error
-    return confirmed, failure
+def _send(move: Move, target: Target, batch: list[Outgoing]) -> tuple[list[Outgoing], Exception | None]:
+    """Return the confirmed tasks, whose jobs must be cancelled even if there is an error."""
+    confirmed: list[Outgoing] = []
+    for outgoing in batch:
+        try:
+            target.send(outgoing)
+        except Discard as error:
+            move.refuse(outgoing.task.queue, f"Job {outgoing.job_id}", error)
+        except Exception as error:
+            return confirmed, error
+        else:
+            confirmed.append(outgoing)
+    return confirmed, None
 
 
 def _read_jobs(alias: str, ids: list[int]) -> list[Any]:

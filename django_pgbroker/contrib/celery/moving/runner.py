@@ -4,7 +4,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.app import is_pgbroker_url, using_any_app
 from django_pgbroker.contrib.celery.job_types import find_job_type, import_tasks
 from django_pgbroker.contrib.celery.moving.inbound import move_in
-from django_pgbroker.contrib.celery.moving.move import Move, read_broker
+from django_pgbroker.contrib.celery.moving.move import Left, Move, MoveInProgress, read_broker
 from django_pgbroker.contrib.celery.moving.outbound import move_out
 from django_pgbroker.contrib.celery.queues import load_default_name
 from django_pgbroker.domain.errors import ActionRefused, InvalidOption, NotPermitted
@@ -26,10 +26,13 @@ def run_move(move: Move, source: str, target: str, *, takes_unacked: bool) -> No
         for name in list(app.tasks):  # Reclaiming a job depends on its type.
             find_job_type(name)
         load_default_name()
-        if is_inbound:
-            move_in(move, broker, takes_unacked=takes_unacked)
-        else:
-            move_out(move, broker)
+        try:
+            if is_inbound:
+                move_in(move, broker, takes_unacked=takes_unacked)
+            else:
+                move_out(move, broker)
+        except MoveInProgress as error:
+            move.left.append(Left(str(error)))
 
 
 def _check_database(alias: str, *, is_source: bool) -> None:

@@ -19,6 +19,8 @@ class Held(NamedTuple):
     tag: Any
     queue: str
     read: Callable[[], TaskMessage]
+    #: False if the broker knows that no earlier move has read it.
+    may_be_stored: bool = True
 
 
 class Source(ABC):
@@ -33,15 +35,20 @@ class Source(ABC):
         """Set the move's total, and yield batches of as many messages as are waiting now."""
 
     @abstractmethod
-    def remove(self, stored: Sequence[Held]) -> None:
-        """Delete messages for good."""
+    def list_still_held(self, batch: Sequence[Held]) -> Sequence[Held]:
+        """Leave out the messages that have been removed or returned since they were taken."""
+
+    @abstractmethod
+    def remove(self, stored: Sequence[Held]) -> Sequence[Held]:
+        """Delete messages for good, and return those that were still held."""
 
     @abstractmethod
     def restore(self) -> None:
         """Return the other messages to their places."""
 
     @abstractmethod
-    def list_left(self) -> Iterator[Left]: ...
+    def list_left(self) -> Iterator[Left]:
+        """Count the source again."""
 
 
 def _list_declared_queues() -> set[str]:
