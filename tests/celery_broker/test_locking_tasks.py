@@ -12,7 +12,7 @@ from django_pgbroker.testing import run_jobs
 from tests.celery_broker.helpers import declare
 
 
-def make_base(*hooks):
+def make_base(module, hook="on_success"):
     locks = set()
 
     def apply_async(self, *args, **kwargs):
@@ -23,12 +23,12 @@ def make_base(*hooks):
     def release(self, *_):
         locks.discard(self.name)
 
-    return type("Base", (Task,), {name: apply_async if name == "apply_async" else release for name in hooks})
+    return type("Base", (Task,), {"__module__": module, "apply_async": apply_async, hook: release})
 
 
 @pytest.fixture
 def locking(app):
-    return declare(app, name="shop.sync", base=make_base("apply_async", "on_success"))(lambda: None)
+    return declare(app, name="shop.sync", base=make_base("celery_singleton.singleton"))(lambda: None)
 
 
 def send_and_roll_back(task):
@@ -37,9 +37,11 @@ def send_and_roll_back(task):
         transaction.set_rollback(True)
 
 
-@pytest.mark.parametrize("hook", ["on_success", "after_return"])
-def test_it_runs_and_can_be_sent_again(app, hook):
-    task = declare(app, name="shop.sync", base=make_base("apply_async", hook))(lambda: None)
+@pytest.mark.parametrize(
+    ("module", "hook"), [("celery_singleton.singleton", "on_success"), ("celery_once.tasks", "after_return")]
+)
+def test_it_runs_and_can_be_sent_again(app, module, hook):
+    task = declare(app, name="shop.sync", base=make_base(module, hook))(lambda: None)
 
     send_and_roll_back(task)
     task.delay()
@@ -49,9 +51,8 @@ def test_it_runs_and_can_be_sent_again(app, hook):
     assert len(run_jobs()) == 1
 
 
-@pytest.mark.parametrize("hooks", [(), ("apply_async", "on_failure"), ("on_success", "after_return")], ids=str)
-def test_other_task_classes_join_the_transaction(app, hooks):
-    send_and_roll_back(declare(app, name="shop.plain", base=make_base(*hooks))(lambda: None))
+def test_another_class_with_the_same_methods_joins_the_transaction(app):
+    send_and_roll_back(declare(app, name="shop.plain", base=make_base("shop.tasks"))(lambda: None))
     assert not Job.objects.exists()
 
 

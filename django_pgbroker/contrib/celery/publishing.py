@@ -6,7 +6,6 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
-from celery.app.task import Task
 from django.db import connections
 from kombu.exceptions import ContentDisallowed
 from kombu.serialization import prepare_accept_content
@@ -33,6 +32,10 @@ from django_pgbroker.runtime.db.second_connections import NoSecondConnection
 from django_pgbroker.runtime.django_internals import atomic_blocks, is_test_case_block
 from django_pgbroker.runtime.running_job import running_claim
 
+#: Their task classes take a lock when a task is sent, and release it when it has run. A rollback would leave the lock.
+#: Other classes override the same methods for other reasons, and must keep the transaction.
+_LOCKING_PACKAGES = frozenset({"celery_once", "celery_singleton"})
+
 _PICKLE = "application/x-python-serialize"
 
 #: While a job runs a task, it gets each message of ``retry()`` or ``replace()``, and returns whether it holds it.
@@ -57,7 +60,7 @@ def publish(message: TaskMessage) -> None:
     must_outlast_task = _continues_current_task(message)
     if must_outlast_task and (hold := hold_message.get()) and hold(message):
         return
-    if not must_outlast_task and _may_hold_lock(message) and _can_leave_transaction():
+    if not must_outlast_task and _holds_lock(message) and _can_leave_transaction():
         with suppress(NoSecondConnection):  # In the transaction, the task at least runs after a commit.
             _send(message, run_outside_transaction)
             return
@@ -85,19 +88,9 @@ def _send(message: TaskMessage, use: Use[Any]) -> None:
             use(store)
 
 
-def _may_hold_lock(message: TaskMessage) -> bool:
-    """Return whether a task's class acts both when the task is sent and when it has succeeded.
-
-    That is how a lock outside the database is taken and released. A rollback of the task would leave the lock.
-    """
+def _holds_lock(message: TaskMessage) -> bool:
     kind = type(get_app().tasks.get(message.task_name))
-
-    def overrides(name: str) -> bool:
-        return getattr(kind, name) is not getattr(Task, name)
-
-    return (
-        issubclass(kind, Task) and overrides("apply_async") and (overrides("on_success") or overrides("after_return"))
-    )
+    return any(each.__module__.partition(".")[0] in _LOCKING_PACKAGES for each in kind.__mro__)
 
 
 def _can_leave_transaction() -> bool:
