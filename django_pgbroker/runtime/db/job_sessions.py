@@ -13,11 +13,12 @@ import psycopg
 from django.db import connections
 from django.db.backends.signals import connection_created
 from psycopg import sql
+from psycopg.pq import ExecStatus
 
 from django_pgbroker.runtime.db.django_connections import extend_cursors, is_readable
 from django_pgbroker.runtime.db.poolers import Pooler
 from django_pgbroker.runtime.db.shared_sessions import read_pooler
-from django_pgbroker.store.gateway import autocommit, read_results
+from django_pgbroker.store.gateway import autocommit
 
 type Raw = psycopg.Connection[Any]
 
@@ -66,10 +67,22 @@ class _Session:
             # An unfinished iterator closes its own cursor, and an error there could abort another job's transaction.
             if not self._cursors or all(each.closed for each in self._cursors):
                 statements.append("close all")
-        raw.pgconn.send_query("; ".join(statements).encode())
+        _run(raw, "; ".join(statements).encode())
+
+
+def _run(raw: Raw, statements: bytes) -> None:
+    """psycopg would release the GIL for each result, which costs busy threads more than the round trip."""
+    pgconn = raw.pgconn
+    pgconn.send_query(statements)
+    while True:
         if not is_readable(raw, _REPLY_SECONDS):
             raise psycopg.OperationalError("The server didn't reset the session in time.")
-        read_results(raw)
+        pgconn.consume_input()
+        if not pgconn.is_busy():
+            break
+    *_, last = iter(pgconn.get_result, None)
+    if last.status == ExecStatus.FATAL_ERROR:
+        raise psycopg.errors.error_from_result(last)
 
 
 class _NotingCursor:
