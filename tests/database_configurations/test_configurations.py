@@ -91,8 +91,8 @@ def test_jobs_and_commands_work(run_project, names):
         assert each["result"][0] == ("0" if each["type"] in ("unlimited", "async") else "42s"), each
         assert each["result"][2] == user
         assert each["offset"] == 0
-        # Async jobs share connections, and return them to a pool before the middleware can reset them.
-        assert each["result"][1] is False or each["type"] == "async" or "pool" in names, each
+        # Only a new login could restore that backend's session.
+        assert each["result"][1] is False or ("credentials_in_connect" in names and "persistent" in names), each
     assert all(effects == [each["id"] for each in worked] for effects in report["effects"])
     assert {each["progress"]["stage"] for each in jobs["plain"]} == {text}
     assert sorted(each["result"] for each in follow_ups) == ["é"] * 3 + ([] if "latin1" in names else ["é…"])

@@ -11,6 +11,7 @@ import pytest
 from asgiref.sync import sync_to_async
 from django.core.management import CommandError, call_command
 from django.db import connection, connections
+from django.db.backends.signals import connection_created
 
 from django_pgbroker import JobState
 from django_pgbroker.checks import check_settings
@@ -54,9 +55,13 @@ def test_a_job_does_not_get_a_pooled_connection_that_the_server_has_closed(pool,
 @pytest.mark.parametrize(("own_limit", "limit"), [("0", "17s"), ("5min", "5min")])
 def test_atomic_job_gets_idle_in_transaction_timeout(declare, run_until_empty, own_limit, limit):
     show = "show idle_in_transaction_session_timeout"
-    setting = declare("tests.set")(lambda: query(f"select set_config('{show[5:]}', '{own_limit}', false)"))
+
+    def set_limit(connection, **_):
+        connection.cursor().execute(f"set {show[5:]} = '{own_limit}'")
+
+    connection_created.connect(set_limit)
     atomic, plain = (declare(f"tests.{n}", atomic=n == "a", timeout=7)(lambda: query(show)) for n in "ab")
-    handles = [each.enqueue() for each in (setting, atomic, plain)]
+    handles = [each.enqueue() for each in (plain, atomic, plain)]
     run_until_empty(concurrency=1)
     assert [each.result() for each in handles] == [own_limit, limit, own_limit]
 

@@ -355,7 +355,7 @@ def test_task_id_is_same_for_caller_context_and_signals(settings, monkeypatch):
 
     clone = broker.clone_job(run.id, actor="test")
     run_jobs()
-    assert clone.result()[0] == str(clone.id)
+    assert broker.JobHandle(clone.result()[0]) == clone
 
 
 @pytest.mark.parametrize("is_forwarded", [False, True])

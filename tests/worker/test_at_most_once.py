@@ -120,7 +120,7 @@ def test_deliver_twice_runs_the_job_once(declare, settings, is_inline):
 
 @pytest.mark.django_db
 def test_job_whose_arguments_fail_to_load_is_retried(declare, monkeypatch):
-    monkeypatch.setattr(executor, "load_arguments", Mock(side_effect=[OSError("storage is down"), {}]))
+    monkeypatch.setattr(executor, "load_watched", Mock(side_effect=[OSError("storage is down"), {}]))
     declare("tests.once", **ONCE)(lambda: None).enqueue()
     assert [run.state for run in run_jobs(raise_errors=False)] == [JobState.PENDING, JobState.COMPLETED]
 

@@ -72,7 +72,9 @@ def test_writes_enqueues_and_acknowledgement_commit_together(declare, start, gat
 
 
 @pytest.mark.skipif(not sys.platform.startswith("linux"), reason="psycopg traces only on Linux")
-def test_transaction_adds_two_round_trips_to_the_handler(declare, run_until_empty, booked, tmp_path, monkeypatch):
+def test_transaction_and_session_reset_add_three_round_trips_to_the_handler(
+    declare, run_until_empty, booked, tmp_path, monkeypatch
+):
     monkeypatch.setattr("django_pgbroker.worker.handlers.atomic._uses_snapshot", set())
 
     @declare(atomic=True)
@@ -81,12 +83,13 @@ def test_transaction_adds_two_round_trips_to_the_handler(declare, run_until_empt
         pgconn = connection.connection.pgconn
         transaction.on_commit(partial(pgconn.trace, trace.fileno()) if is_first else pgconn.untrace)
 
+    pay.enqueue(is_first=False)  # The first reset also looks for a pooler.
     pay.enqueue(is_first=True)
     pay.enqueue(is_first=False)
     with (tmp_path / "trace").open("w") as trace:
         run_until_empty(concurrency=1)
 
-    assert (booked(), (tmp_path / "trace").read_text().count("ReadyForQuery")) == (2, 3)
+    assert (booked(), (tmp_path / "trace").read_text().count("ReadyForQuery")) == (3, 4)
 
 
 def test_atomic_jobs_are_counted_once_and_worker_exits_cleanly(declare, run_until_empty):

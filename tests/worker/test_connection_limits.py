@@ -6,6 +6,7 @@ from collections import Counter
 from contextlib import ExitStack, nullcontext
 from dataclasses import replace
 from datetime import timedelta
+from functools import wraps
 from queue import SimpleQueue
 from secrets import token_hex
 from unittest.mock import Mock
@@ -73,7 +74,8 @@ class Opened:
 def opened(monkeypatch, settings, broker_database, tolerate_late_heartbeats):
     settings.PGBROKER = QUICK
     counter, connect = Opened(), DatabaseWrapper.get_new_connection
-    monkeypatch.setattr(DatabaseWrapper, "get_new_connection", lambda *args: counter.connect(*args, connect))
+    counted = wraps(connect)(lambda *args: counter.connect(*args, connect))
+    monkeypatch.setattr(DatabaseWrapper, "get_new_connection", counted)
     return counter
 
 
@@ -401,6 +403,7 @@ def refuse_logins(rows, monkeypatch):
     name, connect = f"pgbroker_{token_hex(6)}", DatabaseWrapper.get_new_connection
     rows.run(f"create role {name} superuser login")
 
+    @wraps(connect)
     def connect_as_role(wrapper, params):
         is_handler = "application_name" not in params and threading.current_thread() is not threading.main_thread()
         return connect(wrapper, {**params, "user": name} if is_handler else params)

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 from django.db import DatabaseError, connection, connections, transaction
+from django.db.backends.signals import connection_created
 
 from django_pgbroker import ConfigurationError, JobState, job
 from django_pgbroker.domain.states import Outcome
@@ -61,14 +62,13 @@ def test_limits_apply_to_connection_opened_by_handler(declare, run_in_turn):
 
 
 def test_previous_session_value_is_restored(declare, run_in_turn):
-    def sets():
-        with connection.cursor() as cursor:
-            cursor.execute("set statement_timeout = '9s'")
+    def sets(connection, **_):
+        connection.cursor().execute("set statement_timeout = '9s'")
 
-    own = declare(name="tests.sets")(sets)
     limited = declare(name="tests.limited", statement_timeout=7)(read_limits)
-    after = declare(name="tests.after")(read_limits)
-    assert run_in_turn(own, limited, after)[2].result()[0] == "9s"
+    plain = declare(name="tests.plain")(read_limits)
+    connection_created.connect(sets)
+    assert [each.result()[0] for each in run_in_turn(plain, limited, plain)] == ["9s", "7s", "9s"]
 
 
 def test_statement_timeout_is_recorded_as_timed_out(declare, run_in_turn):

@@ -4,10 +4,14 @@ import logging
 import time
 from pathlib import Path
 
+import django_pgbroker
+
 from .celery import app
 
 logger = logging.getLogger(__name__)
 logger.setLevel(logging.INFO)
+if hasattr(django_pgbroker, "JobLogHandler"):  # Before 0.7.0, a job's log had the records of every logger.
+    logger.addHandler(django_pgbroker.JobLogHandler())
 
 
 def record(label):
