@@ -76,13 +76,17 @@ def read_in_every_way(wrapper):
                 chunked.execute(SETTING)
                 return chunked.fetchone()[0]
 
+        def named_by_psycopg():
+            with raw.cursor(name="own", withhold=True) as own:
+                return own.execute(SETTING).fetchone()[0]
+
         def pipelined():
             with raw.pipeline():
                 raw.execute("select 1")
                 result = raw.execute(SETTING)
             return result.fetchone()[0]
 
-        yield from (called, copied, many, named, pipelined)
+        yield from (called, copied, many, named, named_by_psycopg, pipelined)
 
 
 @pytest.mark.parametrize("block", [nullcontext, transaction.atomic])

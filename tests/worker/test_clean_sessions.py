@@ -20,7 +20,7 @@ from django_pgbroker.testing import run_jobs
 from tests.pgbouncer.conftest import start_bouncer
 from tests.worker.handlers import declare, gate
 from tests.worker.timing import tolerate_late_heartbeats
-from tests.worker.workers import run_until_empty, start
+from tests.worker.workers import QUICK, run_until_empty, start
 
 __all__ = ["declare", "gate", "run_until_empty", "start", "start_bouncer", "tolerate_late_heartbeats"]
 
@@ -251,6 +251,70 @@ def test_async_jobs_that_share_a_thread_keep_their_cursors_but_not_each_others_s
     (own, process, rest), (seen, same_process) = (each.result() for each in handles)
     assert (own, rest, same_process) == ("7MB", 2, process)
     assert seen != "7MB"
+
+
+@pytest.mark.parametrize("setup", ["direct", "pool", pytest.param("session pooler", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("is_async", [True, False], ids=["async", "asyncio.run"])
+def test_jobs_that_take_turns_keep_their_own_settings(configure, declare, run_until_empty, *, request, setup, is_async):
+    request.getfixturevalue("settings").PGBROKER = {**QUICK, "ASYNC_DATABASE_THREADS": 1}
+    address = request.getfixturevalue("start_bouncer")(3, mode="session").database if "pooler" in setup else {}
+    keys = {key: address[key] for key in ("HOST", "PORT") if address}
+    configure("other", OPTIONS=POOL if setup == "pool" else {}, **keys)
+    call, arrived = sync_to_async(partial(query, alias="other")), []
+    read = "select current_setting('search_path'), coalesce(current_setting('shop.name', true), '')"
+
+    async def work(name):
+        if name:
+            await call(f"SET search_path TO {name}; select set_config('shop.name', '{name}', false)")
+        for step in (1, 2):
+            arrived.append(name)
+            while len(arrived) < 3 * step:
+                await asyncio.sleep(0.01)
+            found = await call(read)
+        return found
+
+    declared = declare("tests.work", max_attempts=1)(work if is_async else lambda name: asyncio.run(work(name)))
+    handles = [declared.enqueue(name) for name in ("acme", "globex", "")]
+    run_until_empty(concurrency=3)
+
+    assert [each.result() for each in handles] == [["acme"] * 2, ["globex"] * 2, ['"$user", public', ""]]
+
+
+def test_a_finished_async_job_leaves_no_objects_while_another_runs(configure, declare, run_until_empty, settings):
+    settings.PGBROKER = {**QUICK, "ASYNC_DATABASE_THREADS": 1}
+    has_queried, is_done = asyncio.Event(), asyncio.Event()
+
+    @declare(max_attempts=1)
+    async def long():
+        await Group.objects.acount()
+        has_queried.set()
+        await is_done.wait()
+
+    @declare(max_attempts=1)
+    async def short(is_last=False):
+        await has_queried.wait()
+        found = await sync_to_async(query)(STATE)
+        await sync_to_async(query)(LEAVE)
+        if is_last:
+            is_done.set()
+        return found
+
+    long.enqueue()
+    first = short.enqueue()
+    second = short.using(depends_on=[first]).enqueue(is_last=True)
+    run_until_empty()
+
+    assert second.result() == first.result()
+
+
+def test_a_receiver_adds_its_execute_wrapper_once(run):
+    def wrap(connection, **_):
+        connection.execute_wrappers.append(lambda execute, *args: execute(*args))
+
+    connection_created.connect(wrap)
+    first, *_, last = run(*[lambda: query("select 1") and len(connection.execute_wrappers)] * 3)
+    connection_created.disconnect(wrap)
+    assert last.result() == first.result()
 
 
 def test_an_unfinished_iterator_does_not_break_the_next_jobs_transaction(run):

@@ -11,7 +11,7 @@ from psycopg.pq import TransactionStatus
 
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.runtime.db.django_connections import transaction_status
-from django_pgbroker.worker.handlers import hygiene
+from django_pgbroker.worker.pools import sync_threads
 from tests.maintenance.waiting import wait_until
 from tests.worker.asyncio_pool_harness import TIMED_OUT, make_harness, query_value
 
@@ -67,7 +67,7 @@ def spinner(make_harness):
 def connection_check(monkeypatch):
     """Hold a thread between taking a call and starting its function. Return the events "reached" and "may end"."""
     reached, may_end = threading.Event(), threading.Event()
-    monkeypatch.setattr(hygiene, "drop_dead_connections", lambda: reached.set() or may_end.wait(60))
+    monkeypatch.setattr(sync_threads, "drop_dead_connections", lambda: reached.set() or may_end.wait(60))
     yield reached, may_end
     may_end.set()
 

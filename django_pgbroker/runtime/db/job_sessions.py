@@ -3,6 +3,7 @@
 A reset takes one round trip, and only a connection that has been used needs one.
 """
 
+import re
 import threading
 import time
 from contextlib import suppress
@@ -10,15 +11,16 @@ from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
 
 import psycopg
-from django.db import connections
+from django.db import Error, connections
 from django.db.backends.signals import connection_created
 from psycopg import sql
-from psycopg.pq import ExecStatus
+from psycopg.pq import ExecStatus, TransactionStatus
 
 from django_pgbroker.runtime.db.django_connections import extend_cursors, is_readable
+from django_pgbroker.runtime.db.local_settings import last_query
 from django_pgbroker.runtime.db.poolers import Pooler
 from django_pgbroker.runtime.db.shared_sessions import read_pooler
-from django_pgbroker.store.gateway import autocommit
+from django_pgbroker.store.gateway import autocommit, run_directly
 
 type Raw = psycopg.Connection[Any]
 
@@ -32,6 +34,13 @@ _DEALLOCATE_FROM_SQL = (
     "execute format('deallocate %I', found); end loop; end $$"
 )
 
+#: The settings that a query changes for the session, since PostgreSQL can't list custom ones. No reset relies on this.
+_SET = re.compile(
+    rb"(?:^|;)\s*set\s+(?:session\s+)?(?!local\b)\"?([\w.]+)|set_config\s*\(\s*'([\w.]+)'[^;]*?false", re.IGNORECASE
+)
+_CREATES_OBJECT = re.compile(rb"advisory_lock|create\s+(?:local\s+)?temp|(?:^|;)\s*(?:listen|prepare)\b", re.IGNORECASE)
+_SETTING_OF_KEYWORD = {"time": "timezone", "schema": "search_path", "authorization": "session_authorization"}
+
 #: The job's outcome waits for the reset, so a connection that is slower than this is closed instead.
 _REPLY_SECONDS = 1.0
 
@@ -42,6 +51,9 @@ class _Session:
     def __init__(self, wrapper: Any) -> None:
         raw = wrapper.connection
         self.has_settings = self.has_objects = True
+        #: In a thread that jobs share, the settings that the current call has named, and whether it creates objects.
+        self.named: dict[str, None] = {}
+        self.creates_objects = False
         self._cursors: WeakSet[psycopg.ServerCursor[Any]] = WeakSet()
         self._row_factory, raw.row_factory = raw.row_factory, self._note_result
         self._reset_settings = _RESET_SETTINGS
@@ -58,6 +70,11 @@ class _Session:
         self.has_settings = self.has_objects = True
         if isinstance(cursor, psycopg.ServerCursor):
             self._cursors.add(cursor)
+        if _thread.is_shared and (sent := last_query(cursor)):
+            self.creates_objects |= bool(_CREATES_OBJECT.search(sent.query))
+            for found in _SET.finditer(sent.query):
+                name = (found[1] or found[2]).decode().lower()
+                self.named[_SETTING_OF_KEYWORD.get(name, name)] = None
         return self._row_factory(cursor)
 
     def reset(self, raw: Raw, *, keeps_objects: bool = False) -> None:
@@ -97,16 +114,17 @@ class _NotingCursor:
 class _Thread(threading.local):
     #: In tests and in inline mode, the sessions are the caller's.
     owns_sessions = False
+    is_shared = False
 
 
 _thread = _Thread()
 _sessions: WeakKeyDictionary[Raw, _Session] = WeakKeyDictionary()
 
 
-def own_sessions() -> None:
+def own_sessions(*, is_shared: bool = False) -> None:
     """Declare that this thread's connections only serve jobs. Other threads never reset theirs."""
     if not _thread.owns_sessions:
-        _thread.owns_sessions = True
+        _thread.owns_sessions, _thread.is_shared = True, is_shared
         for wrapper in connections.all(initialized_only=True):
             _watch(wrapper)
 
@@ -126,7 +144,7 @@ def end_session(wrapper: Any, *, keeps_objects: bool = False) -> None:
     if not _thread.owns_sessions:
         return
     raw = wrapper.connection
-    if not isinstance(raw, psycopg.Connection) or (session := _sessions.get(raw)) is None:
+    if (session := _find_session(wrapper)) is None:
         if not keeps_objects:
             _close_if_obsolete(wrapper)
     elif session.has_settings or (session.has_objects and not keeps_objects):
@@ -154,8 +172,11 @@ def _end_used(wrapper: Any, session: _Session, keeps_objects: bool) -> None:
         wrapper.set_schema_to_public()
     if not is_pooled:  # Otherwise Django does this for the next use.
         with autocommit(wrapper):
+            execute_wrappers = wrapper.execute_wrappers.copy()
             wrapper.init_connection_state()
             connection_created.send(sender=type(wrapper), connection=wrapper)
+            wrapper.execute_wrappers[:] = execute_wrappers  # A receiver would add its own again for each job.
+    session.named, session.creates_objects = {}, False
     session.has_settings, session.has_objects = False, keeps_objects
 
 
@@ -164,6 +185,44 @@ def _close_if_obsolete(wrapper: Any) -> None:
     if wrapper.close_at is not None and time.monotonic() >= wrapper.close_at:
         with suppress(Exception):
             wrapper.close()
+
+
+def has_created_objects(wrapper: Any) -> bool:
+    """Return whether a query in a shared thread has named a lock or a temporary table since the previous call."""
+    if not (session := _find_session(wrapper)):
+        return False
+    found, session.creates_objects = session.creates_objects, False
+    return found
+
+
+def _find_session(wrapper: Any) -> _Session | None:
+    return _sessions.get(wrapper.connection) if isinstance(wrapper.connection, psycopg.Connection) else None
+
+
+def save_settings(wrapper: Any) -> dict[str, str]:
+    """Return the settings that a call in a shared thread has changed. Close the connection if it can't be reset."""
+    raw, session = wrapper.connection, _find_session(wrapper)
+    if not (session and session.named and raw.pgconn.transaction_status == TransactionStatus.IDLE):
+        return {}
+    names, session.named = [*session.named], {}
+    with suppress(psycopg.Error, Error):  # The call has done its work. Its job keeps the earlier values.
+        if (pooler := read_pooler(wrapper)) is Pooler.TRANSACTION:
+            return {}
+        row = run_directly(raw, "select " + ", ".join(f"current_setting('{name}', true)" for name in names))
+        values = {name: row.get_value(0, column) for column, name in enumerate(names)}
+        settings = {name: value.decode(raw.info.encoding) for name, value in values.items() if value is not None}
+        if settings and (pooler is not Pooler.NONE or session.needs_login):
+            _close_if_obsolete(wrapper)
+        return settings
+    return {}
+
+
+def restore_settings(wrapper: Any, settings: dict[str, str]) -> None:
+    """Apply the result of ``save_settings()``, which then returns these settings again."""
+    calls = (f"set_config('{name}', {sql.quote(value)}, false)" for name, value in settings.items())
+    wrapper.ensure_connection()
+    with autocommit(wrapper), wrapper.wrap_database_errors:
+        wrapper.connection.execute(f"select {', '.join(calls)}", prepare=False)
 
 
 def reset_pooled(alias: str, raw: Raw) -> None:
@@ -180,7 +239,7 @@ def reset_pooled(alias: str, raw: Raw) -> None:
 
 def ignore_use(wrapper: Any) -> None:
     """Don't count the worker's own statements between two jobs as a use."""
-    if session := _sessions.get(wrapper.connection):
+    if session := _find_session(wrapper):
         session.has_settings = session.has_objects = False
 
 

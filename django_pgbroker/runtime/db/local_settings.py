@@ -73,6 +73,8 @@ def runs_alone(connection: psycopg.Connection[Any]) -> bool:
 def send_local_settings(wrapper: BaseDatabaseWrapper) -> None:
     """From now on, send the settings of all sources with the queries of an open PostgreSQL connection."""
     wrapper.connection.cursor_factory = with_local_settings(wrapper.connection.cursor_factory)
+    if wrapper.connection.server_cursor_factory is psycopg.ServerCursor:
+        wrapper.connection.server_cursor_factory = _ServerCursor
     if _execute_named not in wrapper.execute_wrappers:
         # Insert it at the start, because execute_wrapper() removes the last entry when its block ends.
         wrapper.execute_wrappers.insert(0, _execute_named)
@@ -114,7 +116,9 @@ class _Cursor:
             if not (runs_alone(connection) and has_one_statement(text)):
                 raise
             return execute(query, params, **options)
-        _hide_from_query_log(self, prefix)
+        # Django reads connection.queries from here, and projects' tests expect their own SQL.
+        sent = last_query(self)
+        sent.query = sent.query.removeprefix(prefix.encode())
         for _ in statements:
             self.nextset()
         return self
@@ -139,6 +143,12 @@ class _Cursor:
             super().copy(statement, *args, **options) as copy,  # type: ignore[misc]
         ):
             yield copy
+
+
+class _ServerCursor(psycopg.ServerCursor[Any]):
+    def execute(self, query: Any, *args: Any, **options: Any) -> Any:
+        with _with_settings(self.connection, query):
+            return super().execute(query, *args, **options)
 
 
 def _execute_named(execute: Callable[..., Any], query: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
@@ -171,9 +181,9 @@ def _is_pipelined(connection: psycopg.Connection[Any]) -> bool:
     return connection.pgconn.pipeline_status != PipelineStatus.OFF
 
 
-def _hide_from_query_log(cursor: Any, prefix: str) -> None:
-    """Django reads ``connection.queries`` from the cursor, and projects' tests expect their own SQL there."""
-    cursor._query.query = cursor._query.query.removeprefix(prefix.encode())
+def last_query(cursor: psycopg.Cursor[Any]) -> Any:
+    """Return psycopg's record of a cursor's last query, or ``None``. Its ``query`` has the bytes that were sent."""
+    return cursor._query
 
 
 def _read_text(connection: psycopg.Connection[Any], query: Any) -> str:

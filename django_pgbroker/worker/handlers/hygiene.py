@@ -33,9 +33,10 @@ from django_pgbroker.runtime.db.django_connections import (
     transaction_status,
 )
 from django_pgbroker.runtime.db.interruptions import cancel_statement, finish_interrupted_statement
-from django_pgbroker.runtime.db.job_sessions import end_session, own_sessions, reset_pooled
+from django_pgbroker.runtime.db.job_sessions import end_session, reset_pooled
 from django_pgbroker.runtime.db.refusals import examine_error
 from django_pgbroker.runtime.django_internals import commit_callbacks
+from django_pgbroker.worker.handlers.shared_threads import SharedThread
 
 
 class OpenTransaction(Exception):
@@ -86,28 +87,6 @@ def clean_up_connections(
         elif ends_job:
             end_session(wrapper)
     return left_open
-
-
-class SharedThread[Job]:
-    """Keeps the jobs apart whose calls take turns in one thread. Call ``switch_to()`` there before each call."""
-
-    def __init__(self, is_running: Callable[[Job], object]) -> None:
-        self._is_running = is_running
-        self._current: Job | None = None
-        #: The jobs that may have left something in the thread's sessions.
-        self._users: set[Job] = set()
-
-    def switch_to(self, job: Job) -> None:
-        own_sessions()
-        drop_dead_connections()
-        if job == self._current:
-            return
-        self._users = set(filter(self._is_running, self._users))
-        for wrapper in connections.all(initialized_only=True):
-            if wrapper.connection is not None:
-                end_session(wrapper, keeps_objects=bool(self._users))
-        self._current = job
-        self._users.add(job)
 
 
 def wait_for_work[T](queue: SimpleQueue[T], idle_since: float) -> T:
@@ -190,9 +169,11 @@ class _CleanupThread(ThreadPoolExecutor):
 
 
 def _call_and_clean_up(jobs: SharedThread[ref[_Run]], run: ref[_Run], function: Callable[[], Any]) -> Any:
+    drop_dead_connections()
     jobs.switch_to(run)
     try:
-        value = function()
+        with jobs.keeping_settings(run):
+            value = function()
     except BaseException as error:
         clean_up_connections(error, ends_job=False)
         raise

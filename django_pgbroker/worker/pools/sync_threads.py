@@ -19,12 +19,13 @@ from django.db import connections
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.worker.handlers.hygiene import (
     OpenTransaction,
-    SharedThread,
     clean_up_connections,
+    drop_dead_connections,
     end_fork,
     wait_for_work,
 )
 from django_pgbroker.worker.handlers.interruption import Interruptible, StatementCanceller
+from django_pgbroker.worker.handlers.shared_threads import SharedThread
 
 #: The fencing token of the current job, or 0.
 job_token: ContextVar[int] = ContextVar("pgbroker_job_token", default=0)
@@ -107,16 +108,15 @@ class _SyncThread:
         jobs = SharedThread(self._is_running)
         while self._thread is threading.current_thread() and (call := wait_for_work(self._calls, time.monotonic())):
             self.call = call
-            jobs.switch_to(call.token)
             if call.set_running_or_notify_cancel():
-                self._perform(call)
+                self._perform(call, jobs)
             else:
                 self._forget(call)
         connections.close_all()
 
-    def _perform(self, call: _Call) -> None:
+    def _perform(self, call: _Call, jobs: SharedThread[int]) -> None:
         try:
-            value = self._call(call)
+            value = self._call(call, jobs)
         except BaseException as error:
             self._forget(call)
             call.set_exception(error)
@@ -129,15 +129,20 @@ class _SyncThread:
             if self.call is call:
                 self.call = None
 
-    def _call(self, call: _Call) -> Any:
+    def _call(self, call: _Call, jobs: SharedThread[int]) -> Any:
+        drop_dead_connections()
+        jobs.switch_to(call.token)
         process_id = os.getpid()
         try:
             try:
                 call.region.enter()
                 # Checked inside the region, so that a cancelled call either doesn't start or can be interrupted.
-                value = None if call.is_cancel_requested else call.function()
+                with jobs.keeping_settings(call.token):
+                    try:
+                        value = None if call.is_cancel_requested else call.function()
+                    finally:
+                        end_fork(process_id)
             finally:
-                end_fork(process_id)
                 call.region.leave()
         except BaseException as error:
             call.region.leave()  # An interrupt can arrive in the block above, just before it leaves.
@@ -218,8 +223,7 @@ class SyncThreads:
         asyncio.get_running_loop().call_soon(self._leaving.pop, token, None)
         if pinned := self._pinned.pop(token, None):
             pinned.load -= 1
-            if not pinned.load:  # Release the job's locks now. A call of no job ends the sessions.
-                pinned.submit(_Call(0, lambda: None))
+            pinned.submit(_Call(0, lambda: None))  # The switch to a call of no job releases this one's locks.
         for thread, call in self._find_calls(token):
             self._stop(thread, call)
 
