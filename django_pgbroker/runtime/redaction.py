@@ -1,6 +1,7 @@
 """Keep hidden arguments out of the log records and validation errors of the code that handles them."""
 
 import logging
+import sys
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any
@@ -12,6 +13,7 @@ from django_pgbroker.domain.text import bounded_repr, bounded_str
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.telemetry import make_stand_in
 
+_protect_sentry = lazy_function("django_pgbroker.contrib.sentry.integration.protect_events")
 _copy_stack = lazy_function("django_pgbroker.domain.failures.stand_ins.copy_stack")
 
 _installed: set[object] = set()
@@ -62,6 +64,8 @@ def redact_log_records() -> None:
             _redact_exception(record)
         return record
 
+    if "sentry_sdk" in sys.modules:
+        _protect_sentry()
     _installed.add(create_redacted)
     logging.setLogRecordFactory(create_redacted)
 

@@ -1,5 +1,7 @@
 """With default settings and no encryption key, a credential is only shown to a user who reveals it."""
 
+import asyncio
+import gc
 import json
 import logging
 import re
@@ -455,3 +457,44 @@ def test_each_part_of_a_celery_message_is_hidden(app, admin_client, send):
     assert search(MARKER[:4]) == set()
     assert all(f"job/{pk}/reveal/" in page for pk, page in zip(ids, shown[1:], strict=True))
     assert all(reveal_job(pk, actor="ops", reason="ticket") for pk in ids)
+
+
+def test_sentry_needs_no_integration_for_an_exception_that_is_captured_directly(sentry):
+    @job("shop.captures", max_attempts=1)
+    def captures(password):
+        try:
+            raise ValueError(password)
+        except ValueError:
+            sentry_sdk.capture_exception()
+
+    captures.enqueue(MARKER)
+    run_jobs()
+
+    [event] = sentry.events
+    assert MARKER not in json.dumps(event, default=str)
+
+
+def test_a_task_that_its_job_does_not_await_reports_no_secret(sentry, run_until_empty):
+    async def fail(value):
+        raise ValueError(value)
+
+    @job("shop.forgets")
+    async def forgets(password):
+        asyncio.create_task(fail(password))  # noqa: RUF006
+        await asyncio.sleep(0.01)
+        gc.collect()
+
+    forgets.enqueue(MARKER)
+    run_until_empty()
+
+    [event] = sentry.events
+    assert MARKER not in json.dumps(event, default=str)
+
+
+def test_a_credential_in_a_result_is_not_shown(admin_client):
+    handle = job("shop.log_in")(lambda ctx: ctx.run_step("log in", lambda: {"access_token": MARKER})).enqueue()
+    run_jobs()
+
+    assert MARKER not in admin_client.get(detail_url("job", handle.id), follow=True).text
+    assert MARKER not in command("jobs", "show", handle.id)
+    assert handle.result() == {"access_token": MARKER}

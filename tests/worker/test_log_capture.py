@@ -207,3 +207,11 @@ def test_a_job_can_call_basic_config(logger, verbosity):
         logger.info("hunter2")
 
     assert output.lines == ["***"]
+
+
+def test_the_root_handler_masks_ctx_logger_even_if_its_records_do_not_propagate(monkeypatch):
+    monkeypatch.setattr(logging.getLogger("django_pgbroker"), "propagate", False)
+    (handler := JobLogHandler()).addFilter(mask)
+    with job(handler) as (ctx_logger, saved):
+        ctx_logger.warning("hunter2")
+    assert saved == ["***"]

@@ -62,6 +62,13 @@ def filter_event(event: Event, hint: Hint) -> Event | None:
     return event
 
 
+def hide_secrets(event: Event, _: Hint | None) -> Event:
+    """Process every event without the integration. Sentry's own for Celery reports a task's real exception."""
+    if secrets := active_secrets.get():
+        scrub(event, secrets, keeps_variables=False)
+    return event
+
+
 def _repeats_failure(record: LogRecord) -> bool:
     """Return whether the record is about a failed attempt, which the tracer reports."""
     if record.name in _TASK_LOGGERS:

@@ -6,7 +6,7 @@ import sentry_sdk
 from sentry_sdk.integrations import Integration
 from sentry_sdk.scope import global_event_processors
 
-from django_pgbroker.contrib.sentry.events import Event, Hint, filter_event
+from django_pgbroker.contrib.sentry.events import Event, Hint, filter_event, hide_secrets
 from django_pgbroker.contrib.sentry.tracer import Options, SentryTracer
 from django_pgbroker.runtime.tracing import tracer_finders
 
@@ -52,6 +52,12 @@ class PgBrokerIntegration(Integration):
         # It must precede Sentry's deduplication, which would remember the exception of a dropped log record and then
         # drop the job's own event.
         global_event_processors.insert(0, _filter_event)  # type: ignore[arg-type]
+
+
+def protect_events() -> None:
+    """Keep hidden arguments out of Sentry's events, whether or not the project uses the integration."""
+    if hide_secrets not in global_event_processors:
+        global_event_processors.append(hide_secrets)  # type: ignore[arg-type]
 
 
 def _find_tracer() -> SentryTracer | None:

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 from django.db.models import Case, QuerySet, When
 
 from django_pgbroker.conf import current_database
+from django_pgbroker.domain.credentials import hide_credentials
 from django_pgbroker.domain.errors import JobNotFound
 from django_pgbroker.domain.failures.breakers import BreakerState
 from django_pgbroker.domain.redaction import Secrets
@@ -195,6 +196,9 @@ def _without_secrets(detail: JobDetail) -> JobDetail:
             stored = getattr(detail.payload_row, "arguments", None)
             message = hide_arguments({"task_id": "", **(stored if isinstance(stored, dict) else {}), **step.result})
             step.result = {name: message[name] for name in step.result}
+    for row in (detail.job, *detail.steps):
+        if getattr(row, "result", None):
+            row.result = hide_credentials(row.result)
     if not (secrets := find_job_secrets(detail.job)):
         return detail
     for row in (detail.job, detail.payload_row, detail.last_failure, detail.stack, *detail.executions, *detail.steps):

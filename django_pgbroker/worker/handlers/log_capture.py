@@ -95,7 +95,7 @@ class JobLogOnly(logging.Logger):
         return True
 
     def handle(self, record: logging.LogRecord) -> None:
-        (find_job_handler(self.name) or _default_handler).save(record)
+        (find_job_handler(self.name) or find_job_handler("root") or _default_handler).save(record)
 
 
 def limit_message(text: str, limit: int = MAX_MESSAGE_LENGTH) -> str:

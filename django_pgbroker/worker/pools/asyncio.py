@@ -40,6 +40,8 @@ class LoopThread:
     def __init__(self, number: int, prepare: Callable[[], object], default_executor: ThreadPoolExecutor) -> None:
         self.loop = asyncio.new_event_loop()
         self.loop.set_default_executor(default_executor)
+        # Only a handler that is set runs in the failed task's context, which knows the job's secrets.
+        self.loop.set_exception_handler(lambda loop, details: loop.default_exception_handler(details))
         #: The context of every callback in the loop.
         self.context = Context()
         self.context.run(prepare)
