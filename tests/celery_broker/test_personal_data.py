@@ -62,15 +62,15 @@ CALLS = {
     "bound": lambda t, u, o: t.bound.delay(o, u),
     "hidden": lambda t, u, o: t.welcome.apply_async([u, o], argsrepr="(hidden)"),
     "foreign": lambda t, u, o: t.app.send_task("other.task", kwargs={"user_id": u, "order_id": o}),
-    "chain": lambda t, u, o: chain(t.start.s(), t.follow.s(0), t.follow.s(u, o)).delay(),
+    "chain": lambda t, u, o: chain(t.start.s(), t.follow.s(None), t.follow.s(u, o)).delay(),
     "immutable": lambda t, u, o: chain(t.start.s(), t.welcome.si(u, o)).delay(),
-    "group in a chain": lambda t, u, o: chain(t.start.s(), group(t.follow.s(0), t.follow.s(u, o))).delay(),
+    "group in a chain": lambda t, u, o: chain(t.start.s(), group(t.start.si(), t.follow.s(u, o))).delay(),
     "chord": lambda t, u, o: chord([t.start.s()], t.follow.s(u, o)).delay(),
     "link": lambda t, u, o: t.start.apply_async(link=t.follow.s(u, o)),
     "link_error": lambda t, u, o: t.start.apply_async(link_error=t.on_error.s(u)),
-    "later link_error": lambda t, u, o: chain(t.start.s(), t.follow.s(0, o).on_error(t.on_error.s(u))).delay(),
-    "starmap": lambda t, u, o: t.welcome.starmap([(1, o), (u, o)]).delay(),
-    "map": lambda t, u, o: t.welcome.map([1, u]).delay(),
+    "later link_error": lambda t, u, o: chain(t.start.s(), t.follow.s(u, o).on_error(t.on_error.s(u))).delay(),
+    "starmap": lambda t, u, o: t.welcome.starmap([(u, 1), (u, o)]).delay(),
+    "map": lambda t, u, o: t.welcome.map([u, u]).delay(),
     "large": lambda t, u, o: t.welcome.delay(text="x" * 300_000, user_id=u),
     "gzip": lambda t, u, o: t.welcome.apply_async([u, o], compression="gzip", argsrepr="()"),
     "bzip2": lambda t, u, o: t.welcome.apply_async([u, o], compression="bzip2", argsrepr="()"),
@@ -90,6 +90,57 @@ def test_only_the_task_of_the_person_is_exported_and_erased(tasks, export, kind)
     assert 424242 in [call["arguments"].get("user_id") for call in row["calls"]]
     assert result.status == 0
     assert (Job.objects.get(), count_jobs()) == (other, 1)
+
+
+SHARED = {
+    "chunks": lambda t, u, o: t.welcome.chunks([(o, "theirs"), (u, "mine")], 2).group().delay(),
+    "first step": lambda t, u, o: chain(t.welcome.si(u, "mine"), t.welcome.si(o, "theirs")).delay(),
+    "last step": lambda t, u, o: chain(t.welcome.si(o, "theirs"), t.welcome.si(u, "mine")).delay(),
+    "chord": lambda t, u, o: chord([t.welcome.si(u, "mine")], t.welcome.si(o, "theirs")).delay(),
+}
+
+
+@pytest.mark.parametrize("kind", SHARED)
+def test_a_message_with_another_persons_call_is_only_listed(tasks, export, kind):
+    SHARED[kind](tasks, 424242, 7)
+    job, before = Job.objects.earliest("id"), count_jobs()
+
+    [line] = export()
+    result = erase("--match", PERSON)
+
+    call = {"task": "shop.welcome", "arguments": {"user_id": 424242, "text": "mine"}}
+    assert line["row"] == {"job_id": job.id, "calls": [call]}
+    assert (result.status, Job.objects.count()) == (ExitCode.PARTIAL, before)
+    assert [each["object"] for each in result.json["problems"]] == [f"job {job.id}"]
+
+
+def test_a_finished_message_for_several_people_is_erased_by_its_id(tasks, export):
+    sent = tasks.welcome.starmap([(7, "theirs"), (424242, "mine")]).delay()
+    run_jobs()
+
+    assert [set(each["row"]) for each in export()] == [{"id", "calls"}]
+    assert erase("--match", PERSON).status == ExitCode.PARTIAL
+    assert (erase("--match", f"task_id={sent.id}").status, count_jobs()) == (0, 0)
+
+
+def test_the_export_has_no_call_that_does_not_match(tasks, export):
+    chain(tasks.welcome.si(424242, "mine"), tasks.welcome.si(None, "theirs")).delay()
+
+    text = json.dumps(export())
+
+    assert ("mine" in text, "theirs" in text) == (True, False)
+
+
+def test_a_retry_for_another_person_is_kept(app, export):
+    @app.task(bind=True)
+    def walk(self, user_id):
+        self.retry(args=[user_id + 1], countdown=3600)
+
+    walk.delay(424242)
+    run_jobs(raise_errors=False)
+
+    assert "424243" not in json.dumps(export())
+    assert (erase("--match", PERSON).status, Job.objects.count()) == (ExitCode.PARTIAL, 1)
 
 
 @pytest.mark.parametrize("route", ["", "dummy://"])

@@ -45,6 +45,12 @@ class Match:
         values = split_types(arguments)[0]
         return any(self._equals(found) for path in self._paths for found in _follow(values, path))
 
+    def has_other_value(self, arguments: Any) -> bool:
+        """Return whether the arguments have the key, but only with other values."""
+        values = split_types(arguments)[0]
+        found = [each for path in self._paths for each in _follow(values, path) if each is not None]
+        return bool(found) and not any(map(self._equals, found))
+
     def may_be_in(self, unnamed: Any) -> bool:
         """Return whether one of these values would match if it had the key's name."""
         return any(self._equals(found) for path in self._paths for found in _follow(unnamed, path[1:]))

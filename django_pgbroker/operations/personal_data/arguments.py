@@ -4,6 +4,7 @@ import json
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import cache, lru_cache
+from itertools import compress
 from typing import Any
 
 from django.db import Error
@@ -13,7 +14,13 @@ from django_pgbroker.domain.celery_arguments import UNNAMED, Call
 from django_pgbroker.domain.errors import InvalidPayload, PgbrokerError
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY
 from django_pgbroker.domain.personal_data.audit import as_dict
-from django_pgbroker.domain.personal_data.messages import BEAT_KEY, find_calls, find_payload, may_be_message
+from django_pgbroker.domain.personal_data.messages import (
+    BEAT_KEY,
+    MESSAGE_KEYS,
+    find_calls,
+    find_payload,
+    may_be_message,
+)
 from django_pgbroker.models import Tenant
 from django_pgbroker.operations.personal_data.request import Request
 from django_pgbroker.runtime.celery_tasks import find_beat_call, find_parameters
@@ -67,6 +74,8 @@ class ArgumentReader:
 
     def __init__(self, request: Request) -> None:
         self.problems = Problems()
+        #: The names of the matching messages that also have a call for another person.
+        self.shared: set[str] = set()
         self._match = request.match
         tenants = Tenant.objects.using(request.gateway.alias)
         self._tenant_name = lru_cache(4096)(lambda tenant_id: tenants.get(pk=tenant_id).name)
@@ -89,11 +98,13 @@ class ArgumentReader:
     def has_value(self, arguments: Any, name: str | None = None) -> bool:
         """Match complete arguments, and the message that they carry. With ``name``, an unclear result is a problem."""
         match, problem = self._match, None
-        if match is None or match.is_in(arguments) or match.is_in(find_payload(arguments)):
+        if match is None or self._is_selected_whole(arguments):
             return True
         try:
             for named in map(self._name_arguments, self._find_calls(arguments)):
                 if match.is_in(named):
+                    if name and self.has_other_person(arguments):
+                        self.shared.add(name)
                     return True
                 if match.may_be_in(named.get(UNNAMED, [])):
                     problem = _UNNAMED
@@ -103,7 +114,17 @@ class ArgumentReader:
             self.problems.add(name, problem)
         return False
 
-    def describe_calls(self, arguments: Any) -> list[dict[str, Any]]:
+    def has_other_person(self, arguments: Any) -> bool:
+        """Return whether a call in a message has the key with another value. A message's ID selects all of it."""
+        match = self._match
+        if match is None or not match.names.isdisjoint(MESSAGE_KEYS):
+            return False
+        return any(match.has_other_value(call["arguments"]) for call in self._describe_calls(arguments))
+
+    def _is_selected_whole(self, arguments: Any) -> bool:
+        return self._match is None or self._match.is_in(arguments) or self._match.is_in(find_payload(arguments))
+
+    def _describe_calls(self, arguments: Any) -> list[dict[str, Any]]:
         """Return the readable calls in a Celery message, without those that only connect others."""
         calls = []
         with suppress(InvalidPayload):
@@ -120,13 +141,26 @@ class ArgumentReader:
     def _name_arguments(self, call: Call) -> dict[str, Any]:
         return call.name_arguments(self._parameters(call.task) if call.args else ())
 
-    def read(self, name: str, stored: Any, tenant_id: int, job_type: str | None, *, reveal: bool) -> Any:
-        """Return the complete arguments, or as much of them as is readable."""
+    def read(self, name: str, stored: Any, tenant_id: int, job_type: str | None, *, reveal: bool) -> dict[str, Any]:
+        """Return the ``arguments``, as far as they are readable, and the matching ``calls`` of a Celery message.
+
+        If the message also has other calls, only its ID is left of the arguments.
+        """
+        plain = stored
         with self.problems.catching(name):
-            stored = _load(stored)
-            if reveal:
-                return decrypt_arguments(stored, self._tenant_name(tenant_id))
-        return redact_arguments(stored, job_type)
+            plain = stored = _load(stored)
+            encrypted = as_dict(as_dict(stored).get(ENCRYPTED_KEY))
+            if reveal or (encrypted and may_be_message({*stored, *encrypted}) and not self._is_selected_whole(stored)):
+                plain = decrypt_arguments(stored, self._tenant_name(tenant_id))
+        shown = plain if reveal and ENCRYPTED_KEY not in as_dict(plain) else redact_arguments(stored, job_type)
+        calls = self._describe_calls(shown)
+        if self._match and not self._is_selected_whole(plain):
+            # The value may be a hidden argument, so the calls are matched before redaction.
+            matches = [self._match.is_in(call["arguments"]) for call in self._describe_calls(plain)]
+            if not all(matches):
+                calls = list(compress(calls, matches)) if len(calls) == len(matches) else []
+                shown = {key: shown[key] for key in MESSAGE_KEYS if key in shown}
+        return {"arguments": shown} | ({"calls": calls} if calls else {})
 
 
 def _find_parameters(task: str) -> tuple[str, ...]:

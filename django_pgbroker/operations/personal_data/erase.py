@@ -196,6 +196,8 @@ class Erasure:
                 tenant_id = job_id not in selection.retried_jobs and selection.jobs.get(job_id)
                 if tenant_id and not selection.reader.is_match(f"job {job_id}", payload["arguments"], tenant_id):
                     selection.drop_job(job_id)
+                elif tenant_id and f"job {job_id}" in selection.reader.shared:
+                    selection.drop_shared_job(job_id, tenant_id)
             jobs = [job for job in jobs if job.id in selection.jobs]
         if not jobs:
             return {}

@@ -25,7 +25,13 @@ from django_pgbroker.operations.enqueue.forwarded_jobs import find_real_type
 from django_pgbroker.operations.personal_data.arguments import Problems
 from django_pgbroker.operations.personal_data.files import find_files
 from django_pgbroker.operations.personal_data.request import Request, open_for_all_tenants, require_autocommit
-from django_pgbroker.operations.personal_data.selection import Batch, Selection, list_recorded_arguments
+from django_pgbroker.operations.personal_data.selection import (
+    Batch,
+    Selection,
+    in_batches,
+    list_recorded_arguments,
+    read_retry,
+)
 from django_pgbroker.runtime.encryption import redact_arguments
 from django_pgbroker.runtime.payload_files import SharedFolder
 from django_pgbroker.runtime.schedule_secrets import list_planned_jobs
@@ -127,10 +133,19 @@ class _Records:
             for batch in self._selection.batches(table) if table.is_exported else ():
                 for row in self._read(table, batch):
                     yield table.name, self._add_names(table, row)
+        yield from self._read_shared_jobs()
         for file in find_files(self._selection, self._folder):
             if file.job and not file.is_in_use:
                 row = {"job_id": file.job_id, "arguments": {FILE_KEY: file.name}}
                 yield FILES, self._with_full_arguments(file.name, row, file.job.tenant_id, file.job.job_type)
+
+    def _read_shared_jobs(self) -> Iterator[tuple[str, Record]]:
+        """Yield only the calls, because the job's result, errors and log are also about other people."""
+        for batch in in_batches(self._selection.shared_jobs.items()):
+            for table in map(TABLES.__getitem__, ("job_payload", "archived_job", "job_step")):
+                for row in self._read(table, batch):
+                    if "calls" in row:
+                        yield table.name, {table.key: row[table.key], "calls": row["calls"]}
 
     def _read(self, table: Table, batch: Batch) -> Iterator[Record]:
         found = rows.read(self._gateway, table, batch)
@@ -140,6 +155,10 @@ class _Records:
             if "arguments" in row:
                 job_type = find_real_type(self._gateway, key, jobs[key].job_type) if key in jobs else None
                 yield self._with_full_arguments(f"job {key}", row, batch[key], job_type)
+            elif table.name == "job_step" and self._selection.request.match and (message := read_retry(row)):
+                read = self._with_full_arguments(f"job {key}", {"arguments": message}, batch[key], None)
+                result = read.pop("arguments")
+                yield row | read | {"result": result}
             elif table.name == "audit_entry":
                 yield self._restrict_entry(row)
             elif table.name == "limit_key":
@@ -155,9 +174,8 @@ class _Records:
 
     def _with_full_arguments(self, name: str, row: Record, tenant_id: int, job_type: str | None) -> Record:
         """Return a copy with the complete arguments, so that only one payload file is in memory at a time."""
-        arguments = self._selection.reader.read(name, row["arguments"], tenant_id, job_type, reveal=self._reveal)
-        calls = self._selection.reader.describe_calls(arguments)
-        return row | {"arguments": arguments} | ({"calls": _as_json(calls)} if calls else {})
+        read = self._selection.reader.read(name, row["arguments"], tenant_id, job_type, reveal=self._reveal)
+        return row | read | ({"calls": _as_json(read["calls"])} if "calls" in read else {})
 
     def _restrict_entry(self, entry: Record) -> Record:
         """Return an audit entry without the parts that can be about other people's jobs."""
@@ -168,7 +186,8 @@ class _Records:
         if len(ids) > 1 and len(own) < len(ids) and not is_tenants_own:
             return entry | {"target": {"jobs": own}, "count": len(own), "reason": None, "before": None, "after": None}
         for part in list_recorded_arguments(entry):
-            if match and not own and not self._selection.reader.has_value(part["arguments"]):
+            reader = self._selection.reader
+            if reader.has_other_person(part["arguments"]) or not (own or reader.has_value(part["arguments"])):
                 part["arguments"] = None
             elif not self._reveal:
                 job_types = (job.job_type for job in lookup.find_jobs(self._gateway, ids).values())

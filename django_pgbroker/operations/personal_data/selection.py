@@ -35,6 +35,18 @@ UNKNOWN_TENANT = -1
 _DETACHED = (
     "Detached partitions are not searched. Drop the table, or move it out of the schema and treat it as a backup."
 )
+_SHARED = (
+    "The Celery message also has calls for other people, which would be erased with it. When it has finished, select "
+    "it by its task_id or message_id."
+)
+
+
+def read_retry(step: Record) -> Record | None:
+    """A task's cursor has the parts of the message that ``retry()`` changed. The envelope always changes."""
+    cursor = as_dict(step["result"])
+    if step["name"] == CURSOR and "body" in cursor and "envelope" in cursor:
+        return {"task_id": "", "body": cursor["body"], "envelope": cursor["envelope"]}
+    return None
 
 
 def in_batches(pairs: Iterable[tuple[Any, int]]) -> Iterator[Batch]:
@@ -59,6 +71,8 @@ class Selection:
         self.known_jobs: Owners = earlier.known_jobs if earlier else Owners()
         #: The Celery tasks that only match through the arguments of their retry.
         self.retried_jobs: set[int] = set()
+        #: The matching messages that also have calls for other people. They aren't in ``jobs``.
+        self.shared_jobs: Batch = {}
         self._gateway = request.gateway
         self._for_erasure = for_erasure
         self._ids = {name: Owners() for name in ("run_group", "schedule", "signal", "error_group", "limit_key")}
@@ -88,6 +102,16 @@ class Selection:
     def drop_job(self, job_id: int) -> None:
         self.jobs.discard(job_id)
         self.known_jobs.discard(job_id)
+
+    def drop_shared_job(self, job_id: int, tenant_id: int) -> None:
+        self.drop_job(job_id)
+        self.shared_jobs[job_id] = tenant_id
+        if self._for_erasure:
+            self.reader.problems.add(f"job {job_id}", _SHARED)
+
+    def _add_match(self, job_id: int, tenant_id: int) -> None:
+        add = self.drop_shared_job if f"job {job_id}" in self.reader.shared else self._add_job
+        add(job_id, tenant_id)
 
     def _add_job(self, job_id: int, tenant_id: int) -> None:
         self.jobs.add(job_id, tenant_id)
@@ -122,19 +146,22 @@ class Selection:
             if job.is_internal:
                 internal.append(job)
             elif self.reader.is_match(f"job {job.id}", job.arguments, job.tenant_id):
-                self._add_job(job.id, job.tenant_id)
+                self._add_match(job.id, job.tenant_id)
         return internal
 
     def _select_retries(self) -> None:
-        """A task's cursor has the parts of the message that ``retry()`` changed. The envelope always changes."""
         for step in rows.scan(self._gateway, TABLES["job_step"]):
-            job_id, cursor = step["job_id"], as_dict(step["result"])
-            if step["name"] == CURSOR and "body" in cursor and "envelope" in cursor and job_id not in self.jobs:
-                job = lookup.find_jobs(self._gateway, [job_id]).get(job_id)
-                message = {"task_id": "", "body": cursor["body"], "envelope": cursor["envelope"]}
-                if job and self.request.covers(job.tenant_id) and self.reader.has_value(message, f"job {job_id}"):
-                    self._add_job(job_id, job.tenant_id)
-                    self.retried_jobs.add(job_id)
+            job_id, message = step["job_id"], read_retry(step)
+            if message is None or job_id in self.shared_jobs:
+                continue
+            if tenant_id := self.jobs.get(job_id):
+                if self.reader.has_other_person(message):
+                    self.drop_shared_job(job_id, tenant_id)
+                continue
+            job = lookup.find_jobs(self._gateway, [job_id]).get(job_id)
+            if job and self.request.covers(job.tenant_id) and self.reader.has_value(message, f"job {job_id}"):
+                self._add_match(job_id, job.tenant_id)
+                self.retried_jobs.add(job_id)
 
     def _select_tenant_rows(self) -> None:
         # These rows can outlive a job that retention has deleted.
