@@ -49,6 +49,11 @@ def add_names(gateway: CallerGateway | Gateway, names: Names) -> None:
     )
 
 
+def add_names_with_ids(gateway: CallerGateway, kind: str, names: Mapping[int, str]) -> None:
+    """Create each ``tenant``, ``queue`` or ``jobtype`` whose ID and name are both free."""
+    gateway.execute("add_names_with_ids", {"kind": kind, "ids": list(names), "names": list(names.values())})
+
+
 def find_lock_timeout(gateway: CallerGateway) -> int:
     """Return the lock timeout for creating names, in milliseconds. It is at most that of the caller's transaction."""
     [(limit,)] = gateway.fetch("read_lock_timeout")

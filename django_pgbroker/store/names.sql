@@ -44,6 +44,38 @@ where not exists (select from pgbroker.tenant where tenant.name = given.name)
 on conflict (name) do nothing;
 
 
+-- name: add_names_with_ids
+-- purpose: create tenants, queues or job types with the IDs of a fixture, and move the sequence past them
+-- params:  kind text (the name of the model), ids bigint[], names text[] (by the same position)
+-- returns: nothing of use
+-- moves:
+-- locks:   the new rows, until commit
+-- index:   tenant_pkey, queue_pkey, job_type_pkey
+with given as (
+    select id, name from unnest(%(ids)s::bigint[], %(names)s::text[]) as given (id, name)
+), added_tenants as (
+    insert into pgbroker.tenant (id, name) overriding system value
+    select id, name from given where %(kind)s::text = 'tenant'
+    on conflict do nothing
+    returning 'pgbroker.tenant' as table_name, id
+), added_queues as (
+    insert into pgbroker.queue (id, name) overriding system value
+    select id, name from given where %(kind)s::text = 'queue'
+    on conflict do nothing
+    returning 'pgbroker.queue' as table_name, id
+), added_job_types as (
+    insert into pgbroker.job_type (id, name) overriding system value
+    select id, name from given where %(kind)s::text = 'jobtype'
+    on conflict do nothing
+    returning 'pgbroker.job_type' as table_name, id
+), highest as (
+    select pg_get_serial_sequence(table_name, 'id') as sequence_name, max(id) as id
+    from (table added_tenants union all table added_queues union all table added_job_types) as added
+    group by table_name
+)
+select case when id > nextval(sequence_name) then setval(sequence_name, id) end from highest;
+
+
 -- name: read_lock_timeout
 -- purpose: read this transaction's lock timeout
 -- params:

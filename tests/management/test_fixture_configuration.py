@@ -3,8 +3,8 @@
 import pytest
 from django.core.management import call_command
 
-from django_pgbroker import create_schedule, delete_schedule, pause_queue, set_limit
-from django_pgbroker.models import LegalHold, Limit, Queue, Schedule
+from django_pgbroker import create_schedule, delete_schedule, disable_schedule, pause_queue, set_limit
+from django_pgbroker.models import LegalHold, Limit, Queue, Schedule, Tenant
 from django_pgbroker.tenancy import all_tenants
 from tests.management.commands import run
 from tests.personal_data.sample_data import hold
@@ -64,6 +64,30 @@ def test_a_load_lifts_no_pause_and_skips_an_unknown_limit(db, add_schedule, path
     assert (result.status, "'gone'" in result.error) == (0, True)
     assert (Schedule.objects.get().name, Limit.objects.get().name) == ("report", "tenant:acme")
     assert Queue.objects.get(name="default").is_paused
+
+
+def test_a_load_enables_no_schedule(db, add_schedule, path):
+    schedule_id = add_schedule()
+    dump(path)
+    dumped = Schedule.objects.get().definition
+    Schedule.objects.update(definition=dumped | {"edited": True})
+    disable_schedule(schedule_id, actor="ada", reason="Account suspended")
+
+    call_command("loaddata", path)
+
+    found = Schedule.objects.values_list("definition", "is_enabled", "disabled_reason").get()
+    assert found == (dumped, False, "Account suspended")
+
+
+def test_a_tenant_gets_another_id_if_no_model_of_the_project_refers_to_it(db, add_schedule, path):
+    schedule_id = add_schedule()
+    dump(path)
+    delete_schedule(schedule_id, actor="ada")
+    Tenant.objects.filter(name="acme").update(name="globex")
+
+    call_command("loaddata", path)
+
+    assert Schedule.objects.get().tenant.name == "acme"
 
 
 def test_a_schedule_without_its_tenant_is_refused(db, add_schedule, path):

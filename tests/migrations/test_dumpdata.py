@@ -123,7 +123,7 @@ def test_every_kind_of_dump_loads_and_leaves_the_jobs_alone(shop):
 CONFIGURATION = """
 import datetime, django
 django.setup()
-from django.core.management import call_command
+from django.core.management import CommandError, call_command
 from django.db import connection
 import django_pgbroker as broker
 from django_pgbroker.models import Breaker, JobType, LegalHold, Limit, Queue, Schedule, Tenant
@@ -137,6 +137,8 @@ def start_again(*tenants):
             cursor.execute(f"delete from pgbroker.{table}")
         cursor.execute("delete from pgbroker.tenant where name <> 'default'")
     call_command("migrate", verbosity=0)
+    with connection.cursor() as cursor:
+        cursor.execute("alter table pgbroker.tenant alter id restart with 2")
     for name in tenants:
         Tenant.objects.create(name=name)
 
@@ -150,7 +152,7 @@ def describe():
             Limit.objects.values_list("name", "kind", "maximum", "per_seconds", "burst", "overridden_by"),
             Breaker.objects.values_list("name", "state", "probes_at", "changed_by"),
             LegalHold.objects.values_list("tenant__name", "placed_by", "reason"),
-            Team.objects.values_list("tenant__name", "partners__name"),
+            Team.objects.order_by("pk").values_list("tenant__name", "partners__name"),
         )
     ]
 
@@ -168,19 +170,40 @@ call_command("pgbroker_worker", "--until-empty", "--no-maintenance", "--queues",
 broker.open_breaker("type:shop.nightly", actor="ada")
 call_command("pgbroker_holds", "place", "acme", "--reason", "Case 7")
 acme = Tenant.objects.get(name="acme")
-Team.objects.create(tenant=acme).partners.add(acme)
+for tenant in acme, Tenant.objects.create(name="zeta"), Tenant.objects.create(name="abc"):
+    Team.objects.create(tenant=tenant).partners.add(acme)
 expected = describe()
 assert all(expected), expected
 
 for name, *arguments in [["plain.json"], ["natural.xml", "--natural-foreign", "--natural-primary"], ["lines.jsonl"]]:
     call_command("dumpdata", *arguments, output=name, format=name.split(".")[1], exclude=["auth", "contenttypes"])
-    start_again("globex")
+    start_again()
     call_command("loaddata", name)
     assert describe() == expected, (name, describe(), expected)
     call_command("flush", interactive=False)
     call_command("loaddata", name)
     assert describe() == expected, (name, describe(), expected)
 
+call_command("dumpdata", "shop", output="shop.json")
+call_command("dumpdata", "django_pgbroker.Tenant", output="tenants.json")
+for commands in [["shop.json", "tenants.json"]], [["tenants.json"], ["shop.json"]]:
+    start_again()
+    for labels in commands:
+        call_command("loaddata", *labels)
+    assert describe()[-1] == expected[-1]
+    Tenant.objects.create(name="new")
+
+for taken in "globex", "zeta":
+    start_again(taken)
+    try:
+        call_command("loaddata", "shop.json", "tenants.json")
+    except CommandError as error:
+        assert "shop.Team" in str(error) and not Team.objects.exists()
+    else:
+        raise AssertionError("The teams belong to the wrong tenants.")
+
+start_again()
+call_command("loaddata", "plain.json")
 call_command("dumpdata", "django_pgbroker.Schedule", output="schedules.json")
 start_again()
 call_command("loaddata", "schedules.json", exclude=["django_pgbroker"])
@@ -202,7 +225,7 @@ MODELS = """
 from django.db import models
 
 class Team(models.Model):
-    tenant = models.ForeignKey("django_pgbroker.Tenant", models.CASCADE, db_constraint=False)
+    tenant = models.OneToOneField("django_pgbroker.Tenant", models.CASCADE, db_constraint=False)
     partners = models.ManyToManyField("django_pgbroker.Tenant", related_name="+", db_constraint=False)
 """
 

@@ -261,3 +261,13 @@ def test_staging_resets_all_databases_or_none(declare):
     databases = run("staging --noinput --json").json["databases"]
 
     assert [(databases[alias]["jobs"], Job.objects.using(alias).count()) for alias in ALIASES] == [(1, 0), (1, 0)]
+
+
+@pytest.mark.parametrize(("alias", "other"), [ALIASES, ALIASES[::-1]])
+def test_dumpdata_names_the_other_database(stored, alias, other):
+    err = StringIO()
+
+    call_command("dumpdata", database=alias, exclude=["auth", "contenttypes"], stdout=StringIO(), stderr=err)
+
+    assert f"--database {other}" in err.getvalue()
+    assert f"--database {alias}" not in err.getvalue()

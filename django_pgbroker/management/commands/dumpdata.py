@@ -5,6 +5,7 @@ from typing import Any
 from django.apps import apps
 from django.db import DEFAULT_DB_ALIAS
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.management.overrides import APP_LABEL, find_overridden_command
 from django_pgbroker.operations.setup.fixtures import (
@@ -31,6 +32,9 @@ class Command(find_overridden_command("dumpdata")):  # type: ignore[misc]
             return super().handle(*app_labels, **options)
 
     def _list_excluded(self, alias: str) -> list[str]:
+        for other in get_settings().databases:
+            if other != alias and get_settings().has_several_databases:
+                self._warn(f"the schedules and jobs in the database {other!r}. Dump it too, with --database {other}")
         if not has_tables(alias):
             return [APP_LABEL]
         if not can_read_configuration(alias):
@@ -39,7 +43,7 @@ class Command(find_overridden_command("dumpdata")):  # type: ignore[misc]
         jobs, dead_letters = count_unfinished_work(alias) or (0, 0)
         if jobs or dead_letters:
             work = f"{counted(jobs, 'unfinished job')} and {counted(dead_letters, 'dead letter')}"
-            self._warn(f"{work}. To keep them, use pg_dump")
+            self._warn(f"{work} in the database {alias!r}. To keep them, use pg_dump")
         models = apps.get_app_config(APP_LABEL).get_models()
         return [model._meta.label for model in models if model not in CONFIGURATION_MODELS]
 

@@ -11,7 +11,6 @@ from django_pgbroker.management.fixture_ids import FixtureIds
 from django_pgbroker.management.overrides import APP_LABEL, find_overridden_command
 from django_pgbroker.operations.setup.fixtures import (
     CONFIGURATION_MODELS,
-    NAME_MODELS,
     ConfigurationLoader,
     has_tables,
     is_configured,
@@ -53,25 +52,19 @@ class Command(find_overridden_command("loaddata")):  # type: ignore[misc]
     def load_label(self, fixture_label: str) -> None:
         """Store this app's rows last, because they refer to each other in any order."""
         self._rows: list[Any] = []
-        self._referrers: list[Any] = []
         super().load_label(fixture_label)
         if self._rows:
             try:
                 self._loader.load(self._rows)
             except PgbrokerError as error:
                 raise CommandError(f"Problem installing fixture {fixture_label!r}: {error}") from error
-        for row in self._referrers if self._loader.stored else ():
-            self._update_references(row)
 
     def save_obj(self, obj: DeserializedObject) -> Any:
         """Save an object, or keep it for later, and return whether it is loaded."""
         row, meta = obj.object, obj.object._meta
         if meta.app_label != APP_LABEL:
             self._ids.add(obj)
-            is_saved = super().save_obj(obj)
-            if is_saved and _list_references(row):
-                self._referrers.append(row)
-            return is_saved
+            return super().save_obj(obj)
         if meta.app_config in self.excluded_apps or type(row) in self.excluded_models:
             return False
         if type(row) not in CONFIGURATION_MODELS:
@@ -83,30 +76,7 @@ class Command(find_overridden_command("loaddata")):  # type: ignore[misc]
             self._warn(f"Skipping the schedules and settings of django_pgbroker: {self.using!r} stores no jobs.")
         return False
 
-    def _update_references(self, row: Any) -> None:
-        """Point a project's row at the IDs that its tenants, queues and job types have in this database."""
-
-        def find_id(field: Any, dumped_id: Any) -> Any:
-            return getattr(self._loader.stored.get((field.related_model, dumped_id)), "pk", dumped_id)
-
-        for field in _list_references(row):
-            if not field.many_to_many:
-                rows = type(row)._base_manager.using(self.using).filter(pk=row.pk)
-                rows.update(**{field.attname: find_id(field, getattr(row, field.attname))})
-            elif field.remote_field.through._meta.auto_created:
-                links = field.remote_field.through._base_manager.using(self.using)
-                own, other = f"{field.m2m_field_name()}_id", f"{field.m2m_reverse_field_name()}_id"
-                dumped = list(links.filter(**{own: row.pk}).values_list(other, flat=True))
-                links.filter(**{own: row.pk}).delete()
-                links.bulk_create(links.model(**{own: row.pk, other: find_id(field, each)}) for each in dumped)
-
     def _warn(self, message: str) -> None:
         if message not in self._warnings:
             self._warnings.add(message)
             self.stderr.write(message, self.style.WARNING)
-
-
-def _list_references(row: Any) -> list[Any]:
-    return [
-        each for each in (*row._meta.local_fields, *row._meta.local_many_to_many) if each.related_model in NAME_MODELS
-    ]

@@ -1,13 +1,15 @@
 """Carry what operators have configured through ``dumpdata`` and ``loaddata``.
 
-IDs differ between databases, so rows are matched by name. Loading only adds: it never lifts a pause or a legal hold,
-and never changes what the code declares.
+IDs differ between databases, so this app's rows are matched by name. A project's rows are never changed, so the rows
+that they can refer to must keep their IDs. Loading only adds: it never lifts a pause or a legal hold, and never changes
+what the code declares.
 """
 
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
 from typing import Any
 
+from django.apps import apps
 from django.db import DatabaseError, connections, transaction
 
 from django_pgbroker.conf import get_settings
@@ -25,7 +27,7 @@ from django_pgbroker.operations.personal_data.holds import set_hold
 from django_pgbroker.operations.setup.installation import is_installed
 from django_pgbroker.runtime.names import rolling_back_new_names
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.names import Names, add_names
+from django_pgbroker.store.names import Names, add_names, add_names_with_ids
 from django_pgbroker.store.personal_data.lookup import inspect_access
 from django_pgbroker.tenancy import ALL_TENANTS, all_tenants, unless_active
 
@@ -71,6 +73,16 @@ def is_configured(row: Any) -> bool:
     return isinstance(row, LegalHold)
 
 
+def _find_referrer(model: Any) -> Any:
+    """Return a project's model that refers to this one. Its rows may come from another fixture or a later command."""
+    for other in apps.get_models():
+        if other._meta.app_label != model._meta.app_label:
+            related = (each.related_model for each in (*other._meta.fields, *other._meta.many_to_many))
+            if any(each and each._meta.concrete_model is model for each in related):
+                return other
+    return None
+
+
 class ConfigurationLoader:
     """Stores the rows of fixtures in the caller's transaction."""
 
@@ -78,7 +90,7 @@ class ConfigurationLoader:
         self._alias = alias
         self._warn = warn
         #: The stored row for a model and an ID in the fixtures.
-        self.stored: dict[tuple[Any, Any], Any] = {}
+        self._stored: dict[tuple[Any, Any], Any] = {}
 
     def load(self, rows: Iterable[Any]) -> None:
         rows = sorted(rows, key=lambda row: CONFIGURATION_MODELS.index(type(row)))
@@ -99,16 +111,30 @@ class ConfigurationLoader:
         tenants, queues, job_types = ([row for row in rows if type(row) is model] for model in NAME_MODELS)
         ageing = {row.name: row.ageing_seconds for row in queues}
         names = Names(ageing, {row.name for row in job_types}, {row.name for row in tenants})
+        referrers = {model: _find_referrer(model) for model in NAME_MODELS}
+        for model in NAME_MODELS:
+            if model is Tenant or referrers[model]:
+                existing = set(model.objects.using(self._alias).values_list("name", flat=True))
+                new = {row.pk: row.name for row in rows if type(row) is model and row.pk and row.name not in existing}
+                if new:
+                    add_names_with_ids(CallerGateway(self._alias), model._meta.model_name, new)
         add_names(CallerGateway(self._alias), names)
         by_name = {model: model.objects.using(self._alias).in_bulk(field_name="name") for model in NAME_MODELS}
-        self.stored |= {(type(row), row.pk): by_name[type(row)][row.name] for row in rows}
-        self.stored.setdefault((Tenant, 1), by_name[Tenant].get(DEFAULT_TENANT))
+        for row in rows:
+            stored = self._stored[type(row), row.pk] = by_name[type(row)][row.name]
+            if row.pk not in (None, stored.pk) and (referrer := referrers[type(row)]):
+                raise InvalidOption(
+                    f"The {row._meta.verbose_name} {row.name!r} has the ID {row.pk} in the fixture, but this database "
+                    f"already uses that name or that ID differently. {referrer._meta.label} would refer to the wrong "
+                    f"{row._meta.verbose_name}. Load the fixture into a new database, or use pg_dump and pg_restore."
+                )
+        self._stored.setdefault((Tenant, 1), by_name[Tenant].get(DEFAULT_TENANT))
         for name, seconds in ageing.items():
             if by_name[Queue][name].ageing_seconds != seconds:
                 set_queue(name, ageing_seconds=seconds, **self._by(None))
 
     def _find(self, model: Any, dumped_id: int) -> Any:
-        if (row := self.stored.get((model, dumped_id))) is None:
+        if (row := self._stored.get((model, dumped_id))) is None:
             raise InvalidOption(
                 f"The fixture refers to {model._meta.label} {dumped_id}, but doesn't contain it. Dump that model too."
             )
@@ -153,6 +179,7 @@ class ConfigurationLoader:
         if (existing := same_name.first()) is None:
             same_name.create(**values)
         elif existing.owner is None and row.owner is None and existing.definition != row.definition:
-            same_name.update(**values)
+            kept = () if existing.is_enabled else _DISABLED_FIELDS
+            same_name.update(**{name: value for name, value in values.items() if name not in kept})
         elif not row.is_enabled:
             same_name.update(**{name: values[name] for name in _DISABLED_FIELDS})
