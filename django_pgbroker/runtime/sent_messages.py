@@ -34,13 +34,19 @@ class _State:
     messages: list[SentMessage] = field(default_factory=list)
     mailbox: object = None
     is_allowed: bool = False
+    is_test_child: bool = False
 
 
 _state = _State()
 
 
 def is_recording() -> bool:
-    return are_tests_running() and not _state.is_allowed
+    return (_state.is_test_child or are_tests_running()) and not _state.is_allowed
+
+
+def record_in_child() -> None:
+    """Send nothing from this child process of a test's worker. The test doesn't see the child's messages."""
+    _state.is_test_child = True
 
 
 def record(message: SentMessage) -> None:

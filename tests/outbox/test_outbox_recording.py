@@ -1,6 +1,8 @@
 """While a project's tests run, messages are recorded instead of sent."""
 
 import unittest
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from threading import Thread
 
 import pytest
 from django.core.management import call_command
@@ -10,10 +12,21 @@ from django_pgbroker import JobState, outbox
 from django_pgbroker.runtime.sent_messages import SentMessage, record
 from django_pgbroker.testing import allow_deliveries, get_sent_messages, run_jobs
 from tests.celery_broker.conftest import app, echo
+from tests.migrations.conftest import Project, database, newest_database, newest_params
 from tests.worker.handlers import gate
 from tests.worker.workers import quick_settings, run_until_empty, start
 
-__all__ = ["app", "echo", "gate", "quick_settings", "run_until_empty", "start"]
+__all__ = [
+    "app",
+    "database",
+    "echo",
+    "gate",
+    "newest_database",
+    "newest_params",
+    "quick_settings",
+    "run_until_empty",
+    "start",
+]
 
 pytestmark = pytest.mark.records_messages
 
@@ -75,6 +88,67 @@ def test_a_worker_in_the_test_records_too(broker_database, endpoint, run_until_e
     run_until_empty("outbox")
 
     assert (endpoint.payloads, list_sent()) == ([], [("orders", 1, None)])
+
+
+CHILD_JOBS = """
+from django.core.management import call_command
+from django_pgbroker import job
+
+@job("shop.alert", executor="process", max_attempts=1)
+def alert():
+    call_command("pgbroker_alerts", "test")
+"""
+
+CHILD_TESTS = """
+from django.core.management import call_command
+from django.test import TransactionTestCase
+from django_pgbroker import JobState
+from django_pgbroker.testing import allow_deliveries
+from shop.jobs import alert
+
+class Tests(TransactionTestCase):
+    def test_recorded(self):
+        handle = alert.enqueue()
+        call_command("pgbroker_worker", "--until-empty", "--no-maintenance")
+        self.assertIs(handle.status(), JobState.COMPLETED)
+
+    def test_sent(self):
+        with allow_deliveries():
+            self.test_recorded()
+"""
+
+
+@pytest.fixture
+def webhook_calls():
+    calls = []
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self):
+            calls.append(self.rfile.read(int(self.headers["Content-Length"])))
+            self.send_response(204)
+            self.end_headers()
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        Thread(target=server.serve_forever, daemon=True).start()
+        yield f"http://127.0.0.1:{server.server_port}/", calls
+        server.shutdown()
+
+
+@pytest.mark.slow
+def test_a_workers_child_process_only_sends_while_deliveries_are_allowed(database, webhook_calls, tmp_path):
+    url, calls = webhook_calls
+    project = Project(tmp_path, database, ["django_pgbroker", "shop"])
+    project.configure()
+    alerts = {"enabled": True, "webhooks": [url], "recipients": []}
+    with (tmp_path / "project_settings.py").open("a") as file:
+        file.write(f"PGBROKER = {{'ALERTS': {alerts!r}}}")
+    (tmp_path / "shop").mkdir()
+    for name, text in {"__init__": "", "jobs": CHILD_JOBS, "tests": CHILD_TESTS}.items():
+        (tmp_path / f"shop/{name}.py").write_text(text)
+
+    project.run("-m", "django", "test", "--noinput")
+
+    assert len(calls) == 1
 
 
 def test_inline_mode_records_too(broker_database, endpoint, settings):

@@ -41,6 +41,7 @@ from django_pgbroker.runtime.db.network_timeouts import add_network_timeouts
 from django_pgbroker.runtime.db.notifier import share_connections
 from django_pgbroker.runtime.discovery import discover
 from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
+from django_pgbroker.runtime.sent_messages import record_in_child
 from django_pgbroker.runtime.stopping import exit_after
 from django_pgbroker.runtime.tracing import flush_spans
 from django_pgbroker.tenancy import all_tenants
@@ -230,6 +231,8 @@ class Child:
         if config.python_path is not None:
             os.environ["PYTHONPATH"] = config.python_path
         os.environ[ENVIRONMENT_VARIABLE] = config.settings_module
+        if config.records_messages:
+            record_in_child()
         django.setup()
         for alias, overrides in config.databases.items():
             if alias in connections.settings:

@@ -71,6 +71,7 @@ class ChildConfig(NamedTuple):
     imports_urlconf: bool = False
     exit_seconds: float = 10.0
     lease_seconds: float = 60.0
+    records_messages: bool = False
 
 
 def pack(frame: Frame, content: bytes = b"") -> bytes:

@@ -22,6 +22,7 @@ from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.refusals import DatabaseRefusal
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.runtime.clocks import BackoffTimer
+from django_pgbroker.runtime.sent_messages import is_recording
 from django_pgbroker.worker.handlers.debugger import subprocess_stdin
 from django_pgbroker.worker.handlers.job_log import job_log
 from django_pgbroker.worker.handlers.link import Directory
@@ -374,6 +375,7 @@ def make_child_config(
         shares_connections=shares_connections,
         runs_checks=runs_checks,
         lease_seconds=settings.lease_seconds,
+        records_messages=is_recording(),
         imports_urlconf=str(getattr(django_settings, "ROOT_URLCONF", "")) in sys.modules,
     )
 
