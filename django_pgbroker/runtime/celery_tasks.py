@@ -6,9 +6,12 @@ from django_pgbroker.domain.celery_arguments import Call
 from django_pgbroker.runtime.lifecycle import beat_call_wanted, task_parameters_wanted
 
 
-def find_parameters(task: str) -> tuple[str, ...]:
-    """Return the names of a task's positional parameters. This imports the task modules."""
-    replies: list[Any] = task_parameters_wanted.send(None, task=task)
+def find_parameters(task: str, *, only_certain: bool = False) -> tuple[str, ...]:
+    """Return the names of a task's positional parameters. This imports the task modules.
+
+    With ``only_certain``, the names end at the first position that a decorator may change.
+    """
+    replies: list[Any] = task_parameters_wanted.send(None, task=task, only_certain=only_certain)
     return next((names for _, names in replies), ())
 
 

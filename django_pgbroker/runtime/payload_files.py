@@ -12,7 +12,7 @@ from functools import cached_property
 
 from django.core.files.base import ContentFile
 
-from django_pgbroker.runtime.payloads import FILE_NAME, delete_file, list_names, using_storage
+from django_pgbroker.runtime.payloads import FILE_NAME, delete_file, list_folders, list_names, using_storage
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 from django_pgbroker.store.payloads import find_folder
 
@@ -43,6 +43,14 @@ class SharedFolder:
 
     def list_files(self) -> Iterator[PayloadFile]:
         return filter(None, [self.parse(f"{self.path}/{name}") for name in list_names(self.path)])
+
+    def list_former_files(self) -> Iterator[PayloadFile]:
+        """Return the files of releases before 0.7.0. Their folders' names start with the name of this one."""
+        root = self.path.partition("/")[0]
+        paths = [f"{root}/{name}" for name in sorted(list_folders(root))]
+        former = [path for path in paths if path.startswith(self.path) and path not in (self.path, self._reports)]
+        names = [f"{path}/{name}" for path in former for name in list_names(path)]
+        return map(PayloadFile, filter(None, map(FILE_NAME.fullmatch, names)))
 
     def parse(self, name: str) -> PayloadFile | None:
         """Return ``None`` for a name outside the folder, such as that of a release before 0.7.0."""

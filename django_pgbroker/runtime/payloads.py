@@ -253,6 +253,16 @@ def list_names(folder: str) -> list[str]:
     return [name.rpartition("/")[2] for name in names]
 
 
+def list_folders(folder: str) -> set[str]:
+    with using_storage() as storage:
+        try:
+            folders, names = storage.listdir(folder)
+        except FileNotFoundError:
+            return set()
+    # AzureStorage lists no folders, but the whole paths of all files below.
+    return {*folders, *(name.split("/")[-2] for name in names if "/" in name)}
+
+
 def delete_file(name: str) -> None:
     """Delete a file and check the result, because some storages, such as SFTPStorage, ignore errors."""
     with using_storage() as storage:

@@ -1,6 +1,7 @@
 """Erasure and export find a person's arguments inside Celery tasks and outbox messages."""
 
 import json
+from functools import wraps
 from uuid import UUID
 
 import pytest
@@ -205,6 +206,44 @@ def test_a_positional_argument_without_a_name_is_reported_if_it_has_the_value(ap
     assert count_jobs() == 2
     assert erase("--match", "args=424242").status == 0
     assert count_jobs() == 1
+
+
+def inject(function):
+    @wraps(function)
+    def wrapper(*args, **kwargs):
+        return function("client", *args, **kwargs)
+
+    return wrapper
+
+
+def pass_on(function):
+    @wraps(function)
+    def wrapper(*args, **kwargs):
+        return function(*args, **kwargs)
+
+    return wrapper
+
+
+@pytest.mark.parametrize("options", [{}, {"autoretry_for": [OSError]}])
+@pytest.mark.parametrize("is_bound", [False, True])
+def test_only_a_decorator_that_adds_an_argument_hides_the_names(app, options, is_bound):
+    def add_task(name, function):
+        function.__name__ = name.rpartition(".")[2]
+        return app.task(name=name, typing=False, bind=is_bound, **options)(function)
+
+    if is_bound:
+        shifted, plain = (lambda client, self, user_id, order_id=0: 1), (lambda self, user_id: 1)
+    else:
+        shifted, plain = (lambda client, user_id, order_id=0: 1), (lambda user_id: 1)
+    add_task("shop.plain", pass_on(plain)).delay(424242)
+    assert (erase("--match", PERSON).status, count_jobs()) == (0, 0)
+
+    task = add_task("shop.shifted", inject(shifted))
+    task.delay(424242)
+    task.delay(7, 424242)
+    result = erase("--match", PERSON)
+
+    assert (result.status, result.json["problem_count"], count_jobs()) == (ExitCode.PARTIAL, 2, 2)
 
 
 def test_a_recorded_task_is_erased(app, tasks, settings):

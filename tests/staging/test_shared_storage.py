@@ -7,8 +7,10 @@ import pytest
 from django.db import connection
 
 from django_pgbroker import cancel_jobs, edit_job
+from django_pgbroker.domain.payload import FILE_KEY
 from django_pgbroker.maintenance.retention import PayloadFilePruner
 from django_pgbroker.management.errors import ExitCode
+from django_pgbroker.models import JobPayload
 from django_pgbroker.runtime import payload_files
 from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.testing import run_jobs
@@ -121,6 +123,30 @@ def test_neither_database_deletes_a_file_that_the_other_needs(job_type, files, m
     with on_copy():
         run_jobs()
         assert borrowed.result() == own.result() == len(LARGE)
+
+
+@pytest.mark.parametrize("selection", [("--match", "user_id=1"), ("--tenant", "acme")])
+@pytest.mark.parametrize("writer", ["0.6.0", "another server run"])
+def test_an_erasure_is_incomplete_until_the_file_is_gone(job_type, files, tmp_path, selection, writer):
+    job_type.using(tenant="acme").enqueue(1, LARGE)
+    job_type.using(tenant="globex").enqueue(2, LARGE)
+    moved = []
+    for path in sorted(tmp_path.rglob("*.json")):
+        job_id, transaction, rest = path.name.split("-")
+        folder, rest = (f"{path.parent.name}4000", "abc.json") if writer == "0.6.0" else (path.parent.name, f"0{rest}")
+        name = f"pgbroker/{folder}/{job_id}-{transaction}-{rest}"
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        moved.append((int(job_id), path.rename(tmp_path / name)))
+        JobPayload.objects.filter(job_id=job_id).update(arguments={FILE_KEY: name})
+    own = min(moved)[1]
+
+    for _ in range(2):
+        result = erase(*selection)
+        assert result.status == ExitCode.PARTIAL
+        assert [tmp_path / each["object"] for each in result.json["problems"]] == [own]
+
+    own.unlink()
+    assert erase(*selection).status == ExitCode.NOTHING
 
 
 def test_files_of_a_database_that_is_gone_are_deleted_after_they_expire(job_type, files, make_copy, monkeypatch):

@@ -103,8 +103,8 @@ def _on_names_declared(using: str, **_: Any) -> None:
         _declare_default_name(using)
 
 
-def _on_parameters_wanted(task: str, **_: Any) -> Any:
-    return _list_parameters(task)
+def _on_parameters_wanted(task: str, only_certain: bool, **_: Any) -> Any:
+    return _list_parameters(task, only_certain=only_certain)
 
 
 def _on_beat_call_wanted(schedule: str, **_: Any) -> Any:

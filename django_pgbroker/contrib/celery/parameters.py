@@ -1,16 +1,37 @@
 """Name the positional parameters of a task, also of one that is recorded from another broker."""
 
+import inspect
+from collections.abc import Iterable
+from itertools import takewhile
+from typing import Any
+
 from django_pgbroker.contrib.celery.app import find_app, list_all_apps
 from django_pgbroker.contrib.celery.job_types import import_tasks
-from django_pgbroker.domain.wrappers import inspect_signature
+from django_pgbroker.domain.wrappers import find_parameters, inspect_signature
 
 
-def list_parameters(task_name: str) -> tuple[str, ...]:
-    """``send_task()`` can name a task that this project doesn't have, whose parameters are unknown."""
+def list_parameters(task_name: str, *, only_certain: bool = False) -> tuple[str, ...]:
+    """``send_task()`` can name a task that this project doesn't have, whose parameters are unknown.
+
+    With ``only_certain``, the names end at the first position that a decorator may change.
+    """
     for app in filter(None, [find_app(), *list_all_apps()]):
         if task_name not in app.tasks:
             import_tasks(app)
         if task := app.tasks.get(task_name):
-            parameters = inspect_signature(task.run).parameters.values()
-            return tuple(each.name for each in parameters if each.kind <= each.POSITIONAL_OR_KEYWORD)
+            declared = _list_positional(inspect_signature(task.run).parameters.values())
+            pairs = zip(declared, _list_passed(task.run) if only_certain else declared, strict=False)
+            return tuple(name for name, _ in takewhile(lambda pair: pair[0] == pair[1], pairs))
     return ()
+
+
+def _list_passed(run: Any) -> list[str]:
+    """Return the names as the task's decorators pass them on. ``autoretry_for`` wraps the bound method."""
+    inner = inspect.unwrap(run, stop=inspect.ismethod)
+    if inspect.ismethod(inner):
+        return _list_positional(find_parameters(inner.__func__, {}))[1:]
+    return _list_positional(find_parameters(run, {}))
+
+
+def _list_positional(parameters: Iterable[inspect.Parameter]) -> list[str]:
+    return [each.name for each in parameters if each.kind <= each.POSITIONAL_OR_KEYWORD]

@@ -166,7 +166,7 @@ class ArgumentReader:
 def _find_parameters(task: str) -> tuple[str, ...]:
     """A task module can raise anything on import. The arguments are then unnamed, which is reported if it matters."""
     try:
-        return find_parameters(task)
+        return find_parameters(task, only_certain=True)
     except Exception:
         return ()
 

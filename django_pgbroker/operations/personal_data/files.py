@@ -3,12 +3,14 @@
 import json
 from collections.abc import Container, Iterator
 from contextlib import suppress
-from itertools import batched
+from itertools import batched, chain
 from typing import NamedTuple
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidPayload
-from django_pgbroker.domain.payload import FILE_KEY
+from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY
+from django_pgbroker.domain.personal_data.audit import as_dict
+from django_pgbroker.domain.personal_data.messages import may_be_message
 from django_pgbroker.operations.personal_data.arguments import Problems
 from django_pgbroker.operations.personal_data.selection import BATCH, Selection, in_batches
 from django_pgbroker.runtime.payload_files import PayloadFile, SharedFolder
@@ -36,8 +38,8 @@ class FoundFile(NamedTuple):
 def find_files(selection: Selection, folder: SharedFolder, used: Container[str] = ()) -> Iterator[FoundFile]:
     """Yield the selected jobs' files, matching files that an edit has superseded, and all files without a job.
 
-    Another database can have the same job ID, so its file only counts if a job here uses it, or if it matches. ``used``
-    has the files of the selected jobs that have just been deleted.
+    Another database can have the same job ID, so its file only counts if a job here uses it, or if it may have the
+    data. ``used`` has the files of the selected jobs that have just been deleted.
     """
     request, reader = selection.request, selection.reader
 
@@ -48,7 +50,7 @@ def find_files(selection: Selection, folder: SharedFolder, used: Container[str] 
     files: Iterator[PayloadFile] = iter(())
     if get_settings().payload_storage:
         with reader.problems.catching("payload files"):
-            files = folder.list_files()
+            files = chain(folder.list_files(), folder.list_former_files())
     for batch in batched(files, BATCH):
         # Check the transactions first, so that a job that commits in between is not mistaken for a deleted one.
         finished = find_finished_transactions(request.gateway, (file.transaction for file in batch))
@@ -57,7 +59,7 @@ def find_files(selection: Selection, folder: SharedFolder, used: Container[str] 
             job = jobs.get(file.job_id)
             found = FoundFile(file.name, file.job_id, job)
             if not (found.is_in_use or folder.is_own(file)):
-                if file.name in used or _has_value(selection, file.name):
+                if file.name in used or _may_have_data(selection, found):
                     yield found._replace(job=job if job and request.covers(job.tenant_id) else None)
             elif file.transaction not in finished and not found.is_in_use:
                 continue
@@ -65,16 +67,24 @@ def find_files(selection: Selection, folder: SharedFolder, used: Container[str] 
                 yield found
 
 
-def _has_value(selection: Selection, name: str) -> bool:
-    """A file doesn't name its tenant, so its encrypted arguments can't be compared. Its owner may have deleted it."""
-    if selection.request.match:
-        with selection.reader.problems.catching(name), suppress(InvalidPayload):
-            return selection.reader.has_value(json.loads(read_payload(json.dumps({FILE_KEY: name}))))
+def _may_have_data(selection: Selection, file: FoundFile) -> bool:
+    """A file doesn't name its tenant, so it can't be decrypted either. Erasure counts each that it can't rule out."""
+    request, match = selection.request, selection.request.match
+    is_doubtful = selection.for_erasure and (file.job is None or request.covers(file.job.tenant_id))
+    if match is None:
+        return is_doubtful
+    # The file's owner may have deleted it.
+    with selection.reader.problems.catching(file.name), suppress(InvalidPayload):
+        stored = json.loads(read_payload(json.dumps({FILE_KEY: file.name})))
+        encrypted = as_dict(stored.get(ENCRYPTED_KEY))
+        if is_doubtful and encrypted and (may_be_message({*stored, *encrypted}) or match.names & encrypted.keys()):
+            return True
+        return selection.reader.has_value(stored, file.name if is_doubtful else None)
     return False
 
 
 def find_deletable_files(selection: Selection, problems: Problems, used: Container[str] = ()) -> Iterator[FoundFile]:
-    """Like ``find_files()``, but leave the files that another database may need, and report those that match."""
+    """Like ``find_files()``, but leave the files that another database may need, and report them."""
     folder = SharedFolder(selection.request.gateway)
     for file in find_files(selection, folder, used):
         may_delete = False
@@ -82,8 +92,8 @@ def find_deletable_files(selection: Selection, problems: Problems, used: Contain
             may_delete = folder.may_delete(file.name)
         if may_delete:
             yield file
-        elif file.job_id in selection.known_jobs or _has_value(selection, file.name):
-            problems.add(file.name, _SHARED)
+        elif file.job_id in selection.known_jobs or _may_have_data(selection, file):
+            problems.add(file.name, _SHARED if folder.parse(file.name) else _OUTSIDE)
 
 
 def check_files(selection: Selection, problems: Problems) -> set[str]:

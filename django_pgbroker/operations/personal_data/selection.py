@@ -74,7 +74,7 @@ class Selection:
         #: The matching messages that also have calls for other people. They aren't in ``jobs``.
         self.shared_jobs: Batch = {}
         self._gateway = request.gateway
-        self._for_erasure = for_erasure
+        self.for_erasure = for_erasure
         self._ids = {name: Owners() for name in ("run_group", "schedule", "signal", "error_group", "limit_key")}
         self._signal_names: set[tuple[int, str]] = set()
 
@@ -106,7 +106,7 @@ class Selection:
     def drop_shared_job(self, job_id: int, tenant_id: int) -> None:
         self.drop_job(job_id)
         self.shared_jobs[job_id] = tenant_id
-        if self._for_erasure:
+        if self.for_erasure:
             self.reader.problems.add(f"job {job_id}", _SHARED)
 
     def _add_match(self, job_id: int, tenant_id: int) -> None:
@@ -261,13 +261,13 @@ class Selection:
 
     def _owner_of_entry(self, entry: Record) -> int | None:
         request, target = self.request, as_dict(entry["target"])
-        if entry["action"] in COMPLIANCE_ACTIONS or (self._for_erasure and scrub_entry(entry, request.match) == entry):
+        if entry["action"] in COMPLIANCE_ACTIONS or (self.for_erasure and scrub_entry(entry, request.match) == entry):
             return None
         owners = [*map(self.known_jobs.get, target.get("jobs", ())), self._owner_of("run_group", target)]
         owners.append(self._owner_of("schedule", target))
         if (entry["tenant_id"], target.get("signal")) in self._signal_names:
             owners.append(entry["tenant_id"])
-        if self._for_erasure:
+        if self.for_erasure:
             owners += [self.known_jobs.get(target.get("bulk")), self._owner_of_filter(target.get("filter"))]
             if "error" in target:
                 owners.append(self._ids["error_group"].get(read_fingerprint(target["error"])))
