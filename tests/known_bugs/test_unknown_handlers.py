@@ -117,13 +117,17 @@ ALLOWED_USES = {
     "management/overrides.py": {"import_module"},  # a command of an app in INSTALLED_APPS
     "models/managers.py": {"compile"},  # Django's SQL compiler, not the built-in function
     "admin/celery_tasks.py": {"compile"},  # the same
+    "models/tenant_filter.py": {"compile"},  # the same
+    "operations/queries/argument_search.py": {"compile"},  # the same
     "outbox/protocols.py": {"import_string"},  # a class of the package
     "contrib/celery/app.py": {"import_module"},  # the Celery app in CELERY_APP or next to the settings
     "contrib/celery/checks.py": {"import_module"},  # the Celery app next to the settings
     "contrib/celery/consumer/link.py": {"pickle"},  # over a socket between a Celery worker and its sidecar
     "contrib/celery/moving/inbound.py": {"import_module"},  # a module of the package
     "contrib/celery/moving/redis.py": {"eval"},  # Redis's command, with a script in the package's own source
-    "contrib/celery/moving/targets.py": {"import_module"},  # modules of kombu and Celery that 5.4 lacks
+    "contrib/celery/moving/redis_target.py": {"eval"},  # the same
+    "contrib/celery/moving/outbound.py": {"import_module"},  # a module of the package
+    "contrib/celery/moving/rabbitmq_target.py": {"import_module"},  # modules of kombu and Celery that 5.4 lacks
     "bench/worker_process.py": {"import_module"},  # a module of the package
 }
 

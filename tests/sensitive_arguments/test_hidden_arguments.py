@@ -23,6 +23,7 @@ import django_pgbroker as broker
 from django_pgbroker import Concurrency, JobLogHandler, current_job, job
 from django_pgbroker.admin.actions.confirmation import CONFIRMED
 from django_pgbroker.backend.handler import report_failure
+from django_pgbroker.contrib.sentry import integration
 from django_pgbroker.domain.credentials import find_credentials, hide_in_repr, keep_credentials
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.models import ArchivedJob, AuditEntry, ErrorGroup, Execution, Job, JobLog, JobPayload, Limit
@@ -472,6 +473,22 @@ def test_sentry_needs_no_integration_for_an_exception_that_is_captured_directly(
 
     [event] = sentry.events
     assert MARKER not in json.dumps(event, default=str)
+
+
+def test_the_arguments_that_sentry_adds_for_a_celery_task_are_hidden(app, sentry, monkeypatch):
+    """Its integration can't be uninstalled, so this only adds a processor as it does."""
+    monkeypatch.setitem(sentry_sdk.get_client().integrations, "celery", object())
+    monkeypatch.setattr(integration, "global_event_processors", [])
+    integration.protect_events()  # The fixture has removed the receiver that the first job connected.
+    task = declare(app, name="shop.reports")(lambda password: sentry_sdk.capture_message("failed") and None)
+
+    for _ in range(2):
+        task.delay(MARKER)
+        with sentry_sdk.isolation_scope() as scope:
+            scope.add_event_processor(lambda event, _: {**event, "extra": {"celery-job": {"args": [MARKER]}}})
+            run_jobs()
+
+    assert [each["extra"]["celery-job"]["args"] for each in sentry.events] == [["[redacted]"]] * 2
 
 
 def test_a_task_that_its_job_does_not_await_reports_no_secret(sentry, run_until_empty):

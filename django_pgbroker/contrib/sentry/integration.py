@@ -1,5 +1,6 @@
 """The class that projects pass to ``sentry_sdk.init()``."""
 
+import sys
 from collections.abc import Iterable
 
 import sentry_sdk
@@ -58,6 +59,16 @@ def protect_events() -> None:
     """Keep hidden arguments out of Sentry's events, whether or not the project uses the integration."""
     if hide_secrets not in global_event_processors:
         global_event_processors.append(hide_secrets)  # type: ignore[arg-type]
+        if signals := sys.modules.get("celery.signals"):
+            signals.task_prerun.connect(_protect_task)
+            _protect_task()  # The signal may be on its way already.
+
+
+def _protect_task(**_: object) -> None:
+    """Sentry gives each Celery task a scope, whose processor adds the arguments after the global ones have run."""
+    task = sys.modules["celery"].current_task
+    if task and not task.request.is_eager and sentry_sdk.get_client().get_integration("celery"):
+        sentry_sdk.get_isolation_scope().add_event_processor(hide_secrets)  # type: ignore[arg-type]
 
 
 def _find_tracer() -> SentryTracer | None:

@@ -81,11 +81,11 @@ def check_batches():
         assert JobHandle(batch["encrypted"]).wait(60) == "1111"
         assert JobHandle(batch["forwarded"]).wait(60) == Decimal("19.90")
         assert [JobHandle(each).wait(60) for each in batch["sequence"]] == [0, 1, 2]
-        number = batch["task"].partition("-")[0]
-        for each in [*batch["messages"], int(number)]:
+        job_id = batch["task"].partition("-")[0]
+        for each in [*batch["messages"], int(job_id)]:
             JobHandle(each).wait(60)
         # Before 0.7.0, an ID had no key.
-        result = tasks.add.get_result(batch["task"] if broker.__version__ >= "0.7" else number)
+        result = tasks.add.get_result(batch["task"] if hasattr(broker, "JobLogHandler") else job_id)
         assert (result.args, result.kwargs, result.return_value) == ([2], {"b": 3}, 5)
 
 
