@@ -280,31 +280,49 @@ def test_jobs_that_take_turns_keep_their_own_settings(configure, declare, run_un
     assert [each.result() for each in handles] == [["acme"] * 2, ["globex"] * 2, ['"$user", public', ""]]
 
 
-def test_a_finished_async_job_leaves_no_objects_while_another_runs(configure, declare, run_until_empty, settings):
+@pytest.mark.parametrize("binds_on_server", [False, True])
+@pytest.mark.parametrize(
+    ("change", "params"),
+    [
+        ("/* tenant */ set search_path to acme", None),
+        ("select set_config('work_mem', '7MB', true), set_config(%s, %s, false)", ["shop.name", "it's; 100%"]),
+        ("set session characteristics as transaction read only", None),
+        ("set session_replication_role = replica; set seed = 0.5; set role pg_monitor", None),
+        ("set time zone 'Asia/Tokyo'; set session authorization pg_monitor", None),
+        ("select %s::text", ["Open the config; set port to 8080, as in set_config('port', '1', false)"]),
+    ],
+)
+def test_an_async_job_keeps_any_setting(
+    configure, declare, run_until_empty, *, settings, change, params, binds_on_server
+):
     settings.PGBROKER = {**QUICK, "ASYNC_DATABASE_THREADS": 1}
-    has_queried, is_done = asyncio.Event(), asyncio.Event()
+    configure("other", OPTIONS={"server_side_binding": binds_on_server})
+    names = "search_path shop.name default_transaction_read_only session_replication_role TimeZone work_mem"
+    columns = ", ".join(f"coalesce(current_setting('{name}', true), '')" for name in names.split())
+    read = sync_to_async(partial(query, f"select session_user, current_user, {columns}", "other"))
+    has_set, has_read = asyncio.Event(), asyncio.Event()
 
     @declare(max_attempts=1)
-    async def long():
-        await Group.objects.acount()
-        has_queried.set()
-        await is_done.wait()
+    async def first():
+        clean = await read()
+        await sync_to_async(lambda: connections["other"].cursor().execute(change, params))()
+        own = await read()
+        has_set.set()
+        await has_read.wait()
+        return [clean, own, await read(), await read()]
 
     @declare(max_attempts=1)
-    async def short(is_last=False):
-        await has_queried.wait()
-        found = await sync_to_async(query)(STATE)
-        await sync_to_async(query)(LEAVE)
-        if is_last:
-            is_done.set()
-        return found
+    async def second():
+        await has_set.wait()
+        seen = await read()
+        has_read.set()
+        return seen
 
-    long.enqueue()
-    first = short.enqueue()
-    second = short.using(depends_on=[first]).enqueue(is_last=True)
+    handles = first.enqueue(), second.enqueue()
     run_until_empty()
 
-    assert second.result() == first.result()
+    (clean, own, *later), seen = (each.result() for each in handles)
+    assert (later, seen) == ([own, own], clean)
 
 
 def test_a_receiver_adds_its_execute_wrapper_once(run):

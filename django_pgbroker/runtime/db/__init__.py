@@ -9,8 +9,8 @@
 
 **Django's connections** belong to the project. Enqueueing and handlers use them, so we change as little as possible.
 
-- ``django_connections`` inspects them, ``job_sessions`` resets them between jobs, ``interruptions`` ends a running
-  statement, and ``forks`` keeps them out of child processes.
+- ``django_connections`` inspects them, ``interruptions`` ends a running statement, and ``forks`` keeps them out of
+  child processes. ``job_sessions`` resets them between jobs, and ``setting_changes`` lets async jobs share one.
 - ``local_settings`` sends settings with each query. ``tenant_cursors`` uses that for the tenant, and ``session_limits``
   for a job's timeouts if ``shared_sessions`` finds a pooler.
 - ``second_connections`` borrows another one, for a write that must commit outside the caller's transaction.

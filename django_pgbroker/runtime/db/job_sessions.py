@@ -3,7 +3,6 @@
 A reset takes one round trip, and only a connection that has been used needs one.
 """
 
-import re
 import threading
 import time
 from contextlib import suppress
@@ -16,11 +15,11 @@ from django.db.backends.signals import connection_created
 from psycopg import sql
 from psycopg.pq import ExecStatus, TransactionStatus
 
-from django_pgbroker.runtime.db.django_connections import extend_cursors, is_readable
-from django_pgbroker.runtime.db.local_settings import last_query
+from django_pgbroker.runtime.db.django_connections import extend_cursors, is_readable, transaction_status
 from django_pgbroker.runtime.db.poolers import Pooler
+from django_pgbroker.runtime.db.setting_changes import SettingChanges, Settings
 from django_pgbroker.runtime.db.shared_sessions import read_pooler
-from django_pgbroker.store.gateway import autocommit, run_directly
+from django_pgbroker.store.gateway import autocommit
 
 type Raw = psycopg.Connection[Any]
 
@@ -34,13 +33,6 @@ _DEALLOCATE_FROM_SQL = (
     "execute format('deallocate %I', found); end loop; end $$"
 )
 
-#: The settings that a query changes for the session, since PostgreSQL can't list custom ones. No reset relies on this.
-_SET = re.compile(
-    rb"(?:^|;)\s*set\s+(?:session\s+)?(?!local\b)\"?([\w.]+)|set_config\s*\(\s*'([\w.]+)'[^;]*?false", re.IGNORECASE
-)
-_CREATES_OBJECT = re.compile(rb"advisory_lock|create\s+(?:local\s+)?temp|(?:^|;)\s*(?:listen|prepare)\b", re.IGNORECASE)
-_SETTING_OF_KEYWORD = {"time": "timezone", "schema": "search_path", "authorization": "session_authorization"}
-
 #: The job's outcome waits for the reset, so a connection that is slower than this is closed instead.
 _REPLY_SECONDS = 1.0
 
@@ -51,9 +43,8 @@ class _Session:
     def __init__(self, wrapper: Any) -> None:
         raw = wrapper.connection
         self.has_settings = self.has_objects = True
-        #: In a thread that jobs share, the settings that the current call has named, and whether it creates objects.
-        self.named: dict[str, None] = {}
-        self.creates_objects = False
+        #: Only once a thread that jobs share has used the connection.
+        self.changes: SettingChanges | None = None
         self._cursors: WeakSet[psycopg.ServerCursor[Any]] = WeakSet()
         self._row_factory, raw.row_factory = raw.row_factory, self._note_result
         self._reset_settings = _RESET_SETTINGS
@@ -70,11 +61,8 @@ class _Session:
         self.has_settings = self.has_objects = True
         if isinstance(cursor, psycopg.ServerCursor):
             self._cursors.add(cursor)
-        if _thread.is_shared and (sent := last_query(cursor)):
-            self.creates_objects |= bool(_CREATES_OBJECT.search(sent.query))
-            for found in _SET.finditer(sent.query):
-                name = (found[1] or found[2]).decode().lower()
-                self.named[_SETTING_OF_KEYWORD.get(name, name)] = None
+        if self.changes:
+            self.changes.note(cursor)
         return self._row_factory(cursor)
 
     def reset(self, raw: Raw, *, keeps_objects: bool = False) -> None:
@@ -85,6 +73,8 @@ class _Session:
             if not self._cursors or all(each.closed for each in self._cursors):
                 statements.append("close all")
         _run(raw, "; ".join(statements).encode())
+        if self.changes:
+            self.changes.current = {}
 
 
 def _run(raw: Raw, statements: bytes) -> None:
@@ -131,9 +121,14 @@ def own_sessions(*, is_shared: bool = False) -> None:
 
 def _watch(connection: Any, **_: Any) -> None:
     raw = connection.connection
-    if _thread.owns_sessions and isinstance(raw, psycopg.Connection) and raw not in _sessions:
-        _sessions[raw] = _Session(connection)
+    if not (_thread.owns_sessions and isinstance(raw, psycopg.Connection)):
+        return
+    if (session := _sessions.get(raw)) is None:
+        session = _sessions[raw] = _Session(connection)
         extend_cursors(connection, _NotingCursor)
+    if _thread.is_shared and session.changes is None:
+        with connection.wrap_database_errors:
+            session.changes = SettingChanges(raw)
 
 
 def end_session(wrapper: Any, *, keeps_objects: bool = False) -> None:
@@ -164,20 +159,27 @@ def _end_used(wrapper: Any, session: _Session, keeps_objects: bool) -> None:
     if pooler is not Pooler.NONE or session.needs_login:  # A reset would also undo what these have set up.
         if is_pooled:
             raw.close()
+        elif session.changes:
+            session.changes.undo(raw)
         if not keeps_objects:
             _close_if_obsolete(wrapper)
         return
     session.reset(raw, keeps_objects=keeps_objects)
-    if hasattr(wrapper, "set_schema_to_public"):  # django-tenants remembers the search path that it has set.
-        wrapper.set_schema_to_public()
+    _forget_schema(wrapper)
     if not is_pooled:  # Otherwise Django does this for the next use.
         with autocommit(wrapper):
             execute_wrappers = wrapper.execute_wrappers.copy()
             wrapper.init_connection_state()
             connection_created.send(sender=type(wrapper), connection=wrapper)
             wrapper.execute_wrappers[:] = execute_wrappers  # A receiver would add its own again for each job.
-    session.named, session.creates_objects = {}, False
+    if session.changes:  # What the receivers set is part of a new session.
+        session.changes.may_have_changed = False
     session.has_settings, session.has_objects = False, keeps_objects
+
+
+def _forget_schema(wrapper: Any) -> None:
+    if hasattr(wrapper, "set_schema_to_public"):  # django-tenants remembers the search path that it has set.
+        wrapper.set_schema_to_public()
 
 
 def _close_if_obsolete(wrapper: Any) -> None:
@@ -187,42 +189,27 @@ def _close_if_obsolete(wrapper: Any) -> None:
             wrapper.close()
 
 
-def has_created_objects(wrapper: Any) -> bool:
-    """Return whether a query in a shared thread has named a lock or a temporary table since the previous call."""
-    if not (session := _find_session(wrapper)):
-        return False
-    found, session.creates_objects = session.creates_objects, False
-    return found
-
-
 def _find_session(wrapper: Any) -> _Session | None:
     return _sessions.get(wrapper.connection) if isinstance(wrapper.connection, psycopg.Connection) else None
 
 
-def save_settings(wrapper: Any) -> dict[str, str]:
-    """Return the settings that a call in a shared thread has changed. Close the connection if it can't be reset."""
-    raw, session = wrapper.connection, _find_session(wrapper)
-    if not (session and session.named and raw.pgconn.transaction_status == TransactionStatus.IDLE):
-        return {}
-    names, session.named = [*session.named], {}
-    with suppress(psycopg.Error, Error):  # The call has done its work. Its job keeps the earlier values.
-        if (pooler := read_pooler(wrapper)) is Pooler.TRANSACTION:
-            return {}
-        row = run_directly(raw, "select " + ", ".join(f"current_setting('{name}', true)" for name in names))
-        values = {name: row.get_value(0, column) for column, name in enumerate(names)}
-        settings = {name: value.decode(raw.info.encoding) for name, value in values.items() if value is not None}
-        if settings and (pooler is not Pooler.NONE or session.needs_login):
-            _close_if_obsolete(wrapper)
-        return settings
-    return {}
+def save_settings(wrapper: Any) -> Settings | None:
+    """Return how the session differs from a new one, or ``None`` if the call in a shared thread has changed nothing."""
+    session = _find_session(wrapper)
+    if session and session.changes and session.changes.may_have_changed:
+        with suppress(psycopg.Error, Error):  # The call has done its work. Its job keeps the earlier values.
+            if transaction_status(wrapper) == TransactionStatus.IDLE and read_pooler(wrapper) is not Pooler.TRANSACTION:
+                return session.changes.read(wrapper.connection)
+    return None
 
 
-def restore_settings(wrapper: Any, settings: dict[str, str]) -> None:
-    """Apply the result of ``save_settings()``, which then returns these settings again."""
-    calls = (f"set_config('{name}', {sql.quote(value)}, false)" for name, value in settings.items())
+def restore_settings(wrapper: Any, settings: Settings) -> None:
     wrapper.ensure_connection()
-    with autocommit(wrapper), wrapper.wrap_database_errors:
-        wrapper.connection.execute(f"select {', '.join(calls)}", prepare=False)
+    if (session := _find_session(wrapper)) and session.changes:
+        session.has_settings = True
+        with wrapper.wrap_database_errors:
+            session.changes.apply(wrapper.connection, settings)
+        _forget_schema(wrapper)
 
 
 def reset_pooled(alias: str, raw: Raw) -> None:

@@ -60,7 +60,7 @@ class _SyncThread:
     def __init__(self, name: str, is_running: Callable[[int], bool], *, keeps_connections: bool) -> None:
         self.name = name
         self.load = 0
-        self._is_running = is_running
+        self._jobs = SharedThread(is_running)
         self._keeps_connections = keeps_connections
         self._calls: SimpleQueue[_Call | None] = SimpleQueue()
         #: The call that the current thread has taken.
@@ -105,18 +105,17 @@ class _SyncThread:
             self._thread.join(timeout_seconds)
 
     def _work(self) -> None:
-        jobs = SharedThread(self._is_running)
         while self._thread is threading.current_thread() and (call := wait_for_work(self._calls, time.monotonic())):
             self.call = call
             if call.set_running_or_notify_cancel():
-                self._perform(call, jobs)
+                self._perform(call)
             else:
                 self._forget(call)
         connections.close_all()
 
-    def _perform(self, call: _Call, jobs: SharedThread[int]) -> None:
+    def _perform(self, call: _Call) -> None:
         try:
-            value = self._call(call, jobs)
+            value = self._call(call)
         except BaseException as error:
             self._forget(call)
             call.set_exception(error)
@@ -129,15 +128,15 @@ class _SyncThread:
             if self.call is call:
                 self.call = None
 
-    def _call(self, call: _Call, jobs: SharedThread[int]) -> Any:
+    def _call(self, call: _Call) -> Any:
         drop_dead_connections()
-        jobs.switch_to(call.token)
+        self._jobs.switch_to(call.token)
         process_id = os.getpid()
         try:
             try:
                 call.region.enter()
                 # Checked inside the region, so that a cancelled call either doesn't start or can be interrupted.
-                with jobs.keeping_settings(call.token):
+                with self._jobs.keeping_settings(call.token):
                     try:
                         value = None if call.is_cancel_requested else call.function()
                     finally:
@@ -223,7 +222,8 @@ class SyncThreads:
         asyncio.get_running_loop().call_soon(self._leaving.pop, token, None)
         if pinned := self._pinned.pop(token, None):
             pinned.load -= 1
-            pinned.submit(_Call(0, lambda: None))  # The switch to a call of no job releases this one's locks.
+            if not pinned.load:  # Release the job's locks now. A call of no job ends the sessions.
+                pinned.submit(_Call(0, lambda: None))
         for thread, call in self._find_calls(token):
             self._stop(thread, call)
 
