@@ -99,8 +99,7 @@ def test_a_handlers_session_does_not_keep_jobs_from_starting(start, tracker, set
     assert not worker.has_logged("return to their queue. Error")  # A busy machine can still make a commit too slow.
     (first, _), *later = (each.result() for each in handles)
     assert any(was_prefetched for _, was_prefetched in later)
-    if "pg_monitor" in statement:
-        assert {tuple(session) for session, _ in later} == {(first[0], "pg_monitor")}
+    assert {tuple(session) for session, _ in later} == {tuple(first)}
 
 
 @pytest.mark.expects_errors("job.dead")
