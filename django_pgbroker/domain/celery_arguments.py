@@ -153,6 +153,8 @@ def _read_repr(text: object) -> Any:
     with suppress(SyntaxError, ValueError, RecursionError, MemoryError):
         # Celery escapes nothing but quotes.
         source = re.sub(r"\\(?!')", r"\\\\", str(text)).replace("\n", "\\n").replace("\r", "\\r")
+        if source.endswith(", ..."):  # Celery 5.4 doesn't close what it has cut.
+            source += {"(": ")", "[": "]"}.get(source[0], "}")
         return _read_literal(ast.parse(source.replace(", ...}", "}"), mode="eval").body)
     return None
 

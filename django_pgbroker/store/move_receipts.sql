@@ -19,10 +19,14 @@ select pg_advisory_xact_lock(hashtextextended('pgbroker.move', 0));
 -- locks:   none
 -- index:   job_key_pkey
 select receipt.id
-from unnest(%(digests)s::text[]) as digest
+from (
+    select (digest || '00000000')::uuid as first_id, (digest || 'ffffffff')::uuid as last_id
+    from unnest(%(digests)s::text[]) as digest
+    offset 0
+) as bounds
 cross join lateral (
     select id, held_until from pgbroker.job_key
-    where id between (digest || '00000000')::uuid and (digest || 'ffffffff')::uuid
+    where id between first_id and last_id
     offset 0
 ) as receipt
 where held_until > pgbroker.clock();
