@@ -325,6 +325,58 @@ def test_an_async_job_keeps_any_setting(
     assert (later, seen) == ([own, own], clean)
 
 
+def test_an_async_job_does_not_continue_without_a_setting_that_was_lost(configure, declare, run_until_empty):
+    configure("other")
+
+    @sync_to_async
+    def set_and_lose_connection():
+        query("set search_path to acme", "other")
+        query(f"select pg_terminate_backend({connections['other'].connection.info.backend_pid}, 10000)")
+
+    @declare(max_attempts=1)
+    async def work(continues):
+        await set_and_lose_connection()
+        try:
+            return continues and await sync_to_async(query)("show search_path", "other")
+        except OperationalError:
+            return "lost"
+
+    handles = work.enqueue(continues=True), work.enqueue(continues=False)
+    run_until_empty(concurrency=1)
+    assert [each.result() for each in handles] == ["lost", False]
+
+
+def test_an_async_job_keeps_a_committed_setting_without_autocommit(configure, declare, run_until_empty, settings):
+    settings.PGBROKER = {**QUICK, "ASYNC_DATABASE_THREADS": 1}
+    configure("other", AUTOCOMMIT=False)
+    read = partial(query, "show search_path", "other")
+    has_set, has_read = asyncio.Event(), asyncio.Event()
+
+    @sync_to_async
+    def set_twice():
+        query("set search_path to acme", "other")
+        connections["other"].commit()
+        query("set search_path to never_committed", "other")
+
+    @declare(max_attempts=1)
+    async def first():
+        await set_twice()
+        has_set.set()
+        await has_read.wait()
+        return await sync_to_async(read)()
+
+    @declare(max_attempts=1)
+    async def second():
+        await has_set.wait()
+        seen = await sync_to_async(read)()
+        has_read.set()
+        return seen
+
+    handles = first.enqueue(), second.enqueue()
+    run_until_empty()
+    assert [each.result() for each in handles] == [["acme"], ['"$user", public']]
+
+
 def test_a_receiver_adds_its_execute_wrapper_once(run):
     def wrap(connection, **_):
         connection.execute_wrappers.append(lambda execute, *args: execute(*args))

@@ -10,12 +10,17 @@ from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
 
 import psycopg
-from django.db import Error, connections
+from django.db import connections
 from django.db.backends.signals import connection_created
 from psycopg import sql
 from psycopg.pq import ExecStatus, TransactionStatus
 
-from django_pgbroker.runtime.db.django_connections import extend_cursors, is_readable, transaction_status
+from django_pgbroker.runtime.db.django_connections import (
+    extend_cursors,
+    is_readable,
+    roll_back_read_transaction,
+    transaction_status,
+)
 from django_pgbroker.runtime.db.poolers import Pooler
 from django_pgbroker.runtime.db.setting_changes import SettingChanges, Settings
 from django_pgbroker.runtime.db.shared_sessions import read_pooler
@@ -196,11 +201,13 @@ def _find_session(wrapper: Any) -> _Session | None:
 def save_settings(wrapper: Any) -> Settings | None:
     """Return how the session differs from a new one, or ``None`` if the call in a shared thread has changed nothing."""
     session = _find_session(wrapper)
-    if session and session.changes and session.changes.may_have_changed:
-        with suppress(psycopg.Error, Error):  # The call has done its work. Its job keeps the earlier values.
-            if transaction_status(wrapper) == TransactionStatus.IDLE and read_pooler(wrapper) is not Pooler.TRANSACTION:
-                return session.changes.read(wrapper.connection)
-    return None
+    if not (session and session.changes and session.changes.may_have_changed):
+        return None
+    roll_back_read_transaction(wrapper)
+    if transaction_status(wrapper) != TransactionStatus.IDLE or read_pooler(wrapper) is Pooler.TRANSACTION:
+        return None
+    with wrapper.wrap_database_errors:
+        return session.changes.read(wrapper.connection)
 
 
 def restore_settings(wrapper: Any, settings: Settings) -> None:

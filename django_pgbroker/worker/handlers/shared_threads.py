@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from django.db import connections
+from django.db import Error, connections
 
 from django_pgbroker.runtime.db.job_sessions import end_session, own_sessions, restore_settings, save_settings
 from django_pgbroker.runtime.db.setting_changes import Settings
@@ -16,7 +16,8 @@ class SharedThread[Job]:
         self._is_running = is_running
         self._current: Job | None = None
         #: The jobs that may have left something in the thread's sessions, with the settings of each by alias.
-        self._users: dict[Job, dict[str, Settings]] = {}
+        #: An error stands for settings that couldn't be read.
+        self._users: dict[Job, dict[str, Settings | Error]] = {}
 
     def switch_to(self, job: Job) -> None:
         own_sessions(is_shared=True)
@@ -34,11 +35,17 @@ class SharedThread[Job]:
         """Run one call of the current job."""
         saved = self._users[job]
         for alias, settings in saved.items():
+            if isinstance(settings, Error):
+                del saved[alias]
+                raise settings
             if settings:
                 restore_settings(connections[alias], settings)
         try:
             yield
         finally:
             for wrapper in connections.all(initialized_only=True):
-                if (changed := save_settings(wrapper)) is not None:
-                    saved[wrapper.alias] = changed
+                try:
+                    if (changed := save_settings(wrapper)) is not None:
+                        saved[wrapper.alias] = changed
+                except Error as error:  # This call has done its work. Only a further one would miss the settings.
+                    saved[wrapper.alias] = error
