@@ -1,7 +1,7 @@
 """A move can be repeated at any point, and loses nothing to a broker's limits."""
 
 import json
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from itertools import count
 from unittest.mock import Mock
 from uuid import uuid4
@@ -10,8 +10,9 @@ import kombu
 import pytest
 from django.db import connection
 
-from django_pgbroker.contrib.celery.moving import inbound, outbound
+from django_pgbroker.contrib.celery.moving import inbound, outbound, queue_lengths
 from django_pgbroker.contrib.celery.moving.rabbitmq import RabbitSource
+from django_pgbroker.contrib.celery.moving.rabbitmq_target import RabbitTarget
 from django_pgbroker.contrib.celery.moving.redis import RedisSource
 from django_pgbroker.contrib.celery.reporting import find_message
 from django_pgbroker.models import Job
@@ -73,8 +74,51 @@ def declare_queue(rabbitmq, name, arguments=None):
         kombu.Queue(name, queue_arguments=arguments, channel=other.default_channel).declare()
 
 
-def set_policy(rabbitmq, name, policy):
-    rabbitmq.control("set_policy", name, f"^{name}$", json.dumps(policy))
+@pytest.fixture(scope="module")
+def policies(rabbitmq):
+    """Set all policies at once, because ``rabbitmqctl`` takes a second to start."""
+    limits = {"max-length": 3, "max-length-bytes": 1_000, "message-ttl": 0}
+    entries = [
+        {"vhost": "/", "name": name, "pattern": f"^{name}[.]", "definition": {name: value}}
+        for name, value in limits.items()
+    ]
+    path = rabbitmq.folder / "policies.json"
+    path.write_text(json.dumps({"policies": entries}))
+    rabbitmq.control("eval", f'{{ok, Text}} = file:read_file("{path}"), ok = rabbit_definitions:import_raw(Text).')
+
+
+@pytest.fixture
+def limited_queue(app, queue, rabbitmq, policies):
+    """Return a function that declares the tasks' queue with one of the policies, and returns its name."""
+
+    def create(policy, arguments=None):
+        name = f"{policy}.{queue}"
+        app.conf.task_routes = {"shop.*": {"queue": name}}
+        declare_queue(rabbitmq, name, arguments)
+        return name
+
+    return create
+
+
+@contextmanager
+def slow_worker(rabbitmq, queue):
+    """Hold one task at a time, and yield a function that finishes it and returns its ID."""
+    received = []
+
+    def finish():
+        while not received:
+            worker.drain_events(timeout=60)
+        message = received.pop()
+        channel.basic_ack(message.delivery_tag)
+        return message.headers["id"]
+
+    with kombu.Connection(rabbitmq.url) as worker:
+        channel = worker.default_channel
+        channel.basic_qos(0, 1, False)
+        channel.basic_consume(queue, callback=received.append)
+        yield finish
+    with kombu.Connection(rabbitmq.url) as other:
+        wait_until(lambda: not other.default_channel.queue_declare(queue, passive=True).consumer_count, "it has left")
 
 
 @pytest.mark.parametrize("is_inbound", [True, False], ids=["in", "out"])
@@ -286,20 +330,107 @@ def test_a_queue_that_rejects_tasks_gets_the_rest_later(app, queue, echo, rabbit
     assert ids_of(rabbitmq.take(queue)) == sent[3:]
 
 
-@pytest.mark.parametrize(
-    ("policy", "arguments"),
-    [({"max-length": 3}, {}), ({"max-length": 3}, QUORUM), ({"max-length-bytes": 250}, {}), ({"message-ttl": 0}, {})],
-    ids=str,
-)
-def test_a_policy_that_drops_tasks_loses_none(queue, echo, rabbitmq, policy, arguments):
-    set_policy(rabbitmq, queue, policy)
-    declare_queue(rabbitmq, queue, arguments)
-    sent = [echo.delay().id for _ in range(8)]
+LENGTH_POLICIES = [("max-length", {}), ("max-length", QUORUM), ("max-length-bytes", {}), ("max-length-bytes", QUORUM)]
+
+
+@pytest.mark.parametrize(("policy", "arguments"), [*LENGTH_POLICIES, ("message-ttl", {})], ids=str)
+def test_a_policy_that_drops_tasks_loses_none(limited_queue, echo, rabbitmq, policy, arguments):
+    queue = limited_queue(policy, arguments)
+    sent = [echo.delay("x" * 200).id for _ in range(8)]
 
     for _ in range(3):
         move(OWN, rabbitmq.url, status=3)
 
     assert sorted(ids_of(rabbitmq.take(queue)) + stored_ids()) == sorted(sent)
+
+
+@pytest.fixture
+def no_waiting(monkeypatch):
+    for name in ("_BATCH_WAIT_SECONDS", "_FINAL_WAIT_SECONDS"):
+        monkeypatch.setattr(queue_lengths, name, 0)
+
+
+@pytest.mark.usefixtures("no_waiting")
+@pytest.mark.parametrize(("policy", "arguments"), LENGTH_POLICIES, ids=str)
+def test_a_policy_drops_no_task_while_a_worker_is_busy(limited_queue, echo, rabbitmq, policy, arguments):
+    queue = limited_queue(policy, arguments)
+    sent = [echo.delay("x" * 200).id for _ in range(8)]
+
+    with slow_worker(rabbitmq, queue) as finish:
+        output = move(OWN, rabbitmq.url, status=3)
+        assert [finish(), finish(), *stored_ids()] == sent
+
+    assert (f"6 tasks for queue {queue!r}" in output, "waiting task" in output) == (True, False)
+
+
+@pytest.mark.usefixtures("no_waiting")
+def test_a_length_that_a_queue_has_held_is_not_taken_for_room(limited_queue, echo, rabbitmq):
+    """The large task would push out the small ones."""
+    queue = limited_queue("max-length-bytes")
+    small = [echo.delay().id for _ in range(6)]
+    move(OWN, rabbitmq.url)
+    large = echo.delay("x" * 900)
+
+    with slow_worker(rabbitmq, queue) as finish:
+        move(OWN, rabbitmq.url, status=3)
+        assert ([finish() for _ in small], stored_ids()) == (small, [large.id])
+
+
+@pytest.mark.parametrize("arguments", [{}, QUORUM], ids=str)
+def test_tasks_move_at_the_pace_of_their_worker(limited_queue, queue, echo, rabbitmq, *, monkeypatch, arguments):
+    """They keep their order, and hold up neither another queue nor a transaction."""
+    busy = limited_queue("max-length", arguments)
+    sent, finished = [echo.delay().id for _ in range(7)], []
+    refused, other = echo.apply_async(headers={"order": uuid4()}), echo.apply_async(queue=queue)
+    original = RabbitTarget.wait_for_room
+
+    def wait_for_room(*arguments):
+        assert (connection.in_atomic_block, other.id in stored_ids()) == (False, False)
+        finished.append(finish())
+        return original(*arguments)
+
+    monkeypatch.setattr(RabbitTarget, "wait_for_room", wait_for_room)
+    with slow_worker(rabbitmq, busy) as finish:
+        output = move(OWN, rabbitmq.url, status=3)
+        finished += [finish(), finish()]
+
+    assert (finished, stored_ids(), output.count("can't be moved")) == (sent, [refused.id], 1)
+
+
+@pytest.mark.parametrize(("event", "status", "left"), [("worker leaves", 0, 0), ("interrupt", 3, 4)])
+def test_a_move_stops_waiting_for_room(queue, echo, rabbitmq, monkeypatch, *, event, status, left):
+    declare_queue(rabbitmq, queue)
+    sent = [echo.delay().id for _ in range(6)]
+    original = RabbitTarget.wait_for_room
+
+    def wait_for_room(target, queues):
+        worker.close() if event == "worker leaves" else target._move.stop.set()
+        return original(target, queues)
+
+    monkeypatch.setattr(RabbitTarget, "wait_for_room", wait_for_room)
+    monkeypatch.setattr(queue_lengths, "_FINAL_WAIT_SECONDS", 3600)
+    with ExitStack() as worker:
+        worker.enter_context(slow_worker(rabbitmq, queue))
+        move(OWN, rabbitmq.url, status=status)
+
+    assert (len(stored_ids()), sorted(ids_of(rabbitmq.take(queue)) + stored_ids())) == (left, sorted(sent))
+
+
+@pytest.mark.usefixtures("no_waiting")
+def test_a_worker_that_starts_during_a_move_is_noticed(limited_queue, echo, rabbitmq, monkeypatch):
+    queue = limited_queue("max-length")
+    sent, finishers = [echo.delay().id for _ in range(8)], []
+    original = outbound._send
+
+    def start_worker(progress, *arguments):
+        if progress.moved and not finishers:
+            finishers.append(worker.enter_context(slow_worker(rabbitmq, queue)))
+        return original(progress, *arguments)
+
+    monkeypatch.setattr(outbound, "_send", start_worker)
+    with ExitStack() as worker:
+        move(OWN, rabbitmq.url, status=3)
+        assert [finishers[0](), finishers[0](), *stored_ids()] == sent
 
 
 def test_a_task_that_is_too_large_for_rabbitmq_stays(queue, echo, rabbitmq):

@@ -2,6 +2,7 @@
 
 import json
 from bisect import bisect
+from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC
@@ -21,7 +22,7 @@ from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.moving.inbound import prepare_moved_task
 from django_pgbroker.contrib.celery.moving.move import BATCH, BATCH_BYTES, Left, Move, connect, reporting_errors
 from django_pgbroker.contrib.celery.moving.rabbitmq_target import RabbitTarget
-from django_pgbroker.contrib.celery.moving.target import Outgoing, Target
+from django_pgbroker.contrib.celery.moving.target import Outgoing, QueueBusy, Target
 from django_pgbroker.contrib.celery.queues import find_job_queue, load_default_name
 from django_pgbroker.contrib.celery.retries import read_attempt
 from django_pgbroker.contrib.celery.revocations import cancel_for_celery, is_revoked
@@ -65,10 +66,14 @@ _LISTED_IDS = 10_000
 #: Larger arguments are read one at a time. This is their stored size, which can be compressed.
 _SMALL_BYTES = 2_000
 
+#: By database and Celery's queue, the IDs of the jobs that wait for room in that queue.
+type _Postponed = defaultdict[tuple[str, str], list[int]]
+
 
 def move_out(move: Move, broker: Destination) -> None:
     """Move the tasks that are waiting now. Workers may keep running, because they skip the jobs that this locks."""
     aliases = get_settings().databases
+    postponed: _Postponed = defaultdict(list)
     with reporting_errors(broker), connect(broker) as connection:
         target = _open_target(move, broker, connection)
         _finish_earlier_moves(move, target)
@@ -77,10 +82,12 @@ def move_out(move: Move, broker: Destination) -> None:
         found = {alias: _find_movable(move, alias).aggregate(n=Count("pk"), last=Max("pk")) for alias in aliases}
         move.total = sum(each["n"] for each in found.values())
         for alias in aliases:
-            _move_jobs(move, target, _find_movable(move, alias), found[alias]["last"] or 0)
+            _move_jobs(move, target, _find_movable(move, alias), found[alias]["last"] or 0, postponed)
+        _move_postponed(move, target, postponed)
         target.finish()
     for alias in aliases:
-        move.left += _list_left(move, alias)
+        busy = {queue: len(ids) for (database, queue), ids in postponed.items() if database == alias}
+        move.left += _list_left(move, alias, busy)
     # Those counts are separate statements, and can all miss a job that changes its state in between.
     remaining = (Job.objects.using(alias).filter(_IS_TASK, _in_queues(move)).exists() for alias in aliases)
     if not any(each.is_unfinished for each in move.list_left()) and any(remaining):
@@ -139,17 +146,28 @@ def _find_movable(move: Move, alias: str) -> QuerySet[Job]:
     return jobs.exclude(_IS_PAUSED | _IS_QUARANTINED)
 
 
-def _move_jobs(move: Move, target: Target, jobs: QuerySet[Job], last_id: int) -> None:
+def _move_jobs(move: Move, target: Target, jobs: QuerySet[Job], last_id: int, postponed: _Postponed) -> None:
     """List many IDs at once, because without statistics, each such query sorts all remaining jobs."""
     listing, after = jobs.filter(pk__lte=last_id).order_by("pk").values_list("pk", flat=True), 0
     while ids := list(listing.filter(pk__gt=after)[:_LISTED_IDS]):
         while batch := ids[(start := bisect(ids, after)) : start + BATCH]:
             if move.stop.is_set():
                 return
-            after = _move_batch(move, target, jobs.filter(pk__in=batch)) or batch[-1]
+            after = _move_batch(move, target, jobs.filter(pk__in=batch), postponed) or batch[-1]
 
 
-def _move_batch(move: Move, target: Target, jobs: QuerySet[Job]) -> int:
+def _move_postponed(move: Move, target: Target, postponed: _Postponed) -> None:
+    """Move tasks at the pace of their workers. They come last, so that they don't hold up other queues."""
+    while postponed and not move.stop.is_set() and (ready := target.wait_for_room({name for _, name in postponed})):
+        for alias, queue in [each for each in postponed if each[1] in ready]:
+            ids = postponed.pop((alias, queue))
+            batch = ids[:BATCH]
+            after = _move_batch(move, target, _find_movable(move, alias).filter(pk__in=batch), postponed) or batch[-1]
+            if rest := ids[bisect(ids, after) :]:
+                postponed[alias, queue] += rest
+
+
+def _move_batch(move: Move, target: Target, jobs: QuerySet[Job], postponed: _Postponed) -> int:
     """Return the ID of the last job that fitted into the batch, or 0 if there was none."""
     alias, broker = jobs.db, target.broker
     with transaction.atomic(alias):
@@ -172,7 +190,9 @@ def _move_batch(move: Move, target: Target, jobs: QuerySet[Job]) -> int:
             else:
                 batch.append(Outgoing(job.pk, _make_receipt(job), task, message))
                 size += len(task.body)
-        confirmed, failure = _send(move, target, batch)
+        confirmed, busy, failure = _send(move, target, batch)
+        for each in busy:
+            postponed[alias, each.task.queue].append(each.job_id)
         _cancel_moved(target, [each.job_id for each in confirmed], alias)
         for task in (dropped := target.take_dropped()):
             run_pipeline([prepare_moved_task(task, knows_queues=load_default_name())])
@@ -185,19 +205,22 @@ def _move_batch(move: Move, target: Target, jobs: QuerySet[Job]) -> int:
     return last_id
 
 
-def _send(move: Move, target: Target, batch: list[Outgoing]) -> tuple[list[Outgoing], Exception | None]:
-    """Return the confirmed tasks, whose jobs must be cancelled even if there is an error."""
+def _send(move: Move, target: Target, batch: list[Outgoing]) -> tuple[list[Outgoing], list[Outgoing], Exception | None]:
+    """Return the confirmed tasks, whose jobs must be cancelled even if there is an error, and those of busy queues."""
     confirmed: list[Outgoing] = []
+    busy: list[Outgoing] = []
     for outgoing in batch:
         try:
             target.send(outgoing)
+        except QueueBusy:
+            busy.append(outgoing)
         except Discard as error:
             move.refuse(outgoing.task.queue, f"Job {outgoing.job_id}", error)
         except Exception as error:
-            return confirmed, error
+            return confirmed, busy, error
         else:
             confirmed.append(outgoing)
-    return confirmed, None
+    return confirmed, busy, None
 
 
 def _read_jobs(alias: str, ids: list[int]) -> list[Any]:
@@ -247,7 +270,7 @@ def _read_task(job: Any, stored: str) -> TaskMessage:
     return message._replace(headers=headers)
 
 
-def _list_left(move: Move, alias: str) -> Iterator[Left]:
+def _list_left(move: Move, alias: str, busy: dict[str, int]) -> Iterator[Left]:
     place = f" in database {alias!r}" if get_settings().has_several_databases else ""
     jobs = Job.objects.using(alias).order_by()
     tasks = jobs.filter(_IS_TASK, _in_queues(move))
@@ -266,7 +289,15 @@ def _list_left(move: Move, alias: str) -> Iterator[Left]:
         )
     if count := waiting.exclude(_IS_PAUSED).filter(_IS_QUARANTINED).count():
         yield Left(f"{counted(count, 'quarantined task')}{place}. See `manage.py pgbroker_doctor` for the next step.")
-    if (count := waiting.exclude(_IS_PAUSED | _IS_QUARANTINED).count() - move.refused.total()) > 0:
+    for name, count in sorted(busy.items()):
+        yield Left(
+            f"{counted(count, 'task')}{place} for queue {name!r}, whose workers on RabbitMQ are busy. While a queue "
+            "has workers, it only gets a task when it is empty, because a length limit could drop tasks unnoticed. "
+            "Run this command again. If `rabbitmqctl list_policies` shows no such limit, you can stop those workers "
+            "to move all tasks at once."
+        )
+    listed = move.refused.total() + sum(busy.values())
+    if (count := waiting.exclude(_IS_PAUSED | _IS_QUARANTINED).count() - listed) > 0:
         yield Left(f"{counted(count, 'waiting task')}{place}. Run this command again when nothing sends tasks here.")
     if count := DeadLetter.objects.using(alias).filter(headers__has_key=CELERY_HEADER).count():
         yield Left(

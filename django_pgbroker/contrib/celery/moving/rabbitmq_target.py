@@ -21,7 +21,7 @@ from amqp.spec import Tx
 from django_pgbroker.contrib.celery.app import get_app
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.moving.move import Move
-from django_pgbroker.contrib.celery.moving.queue_lengths import QueueLength
+from django_pgbroker.contrib.celery.moving.queue_lengths import QueueLength, wait_for_room
 from django_pgbroker.contrib.celery.moving.rabbitmq import DELAY_QUEUES, exclude_other_moves, inspect_queues
 from django_pgbroker.contrib.celery.moving.routes import can_delay
 from django_pgbroker.contrib.celery.moving.target import Outgoing, Target
@@ -131,6 +131,9 @@ class RabbitTarget(Target):
 
     def forget(self, receipts: Collection[str]) -> None:
         self._channel.queue_purge(self.receipts)
+
+    def wait_for_room(self, queues: Collection[str]) -> Collection[str]:
+        return wait_for_room(self._move, {name: self._lengths[name] for name in queues})
 
     def take_dropped(self) -> list[TaskMessage]:
         dropped, self._dropped = self._dropped, []

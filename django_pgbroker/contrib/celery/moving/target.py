@@ -17,6 +17,10 @@ class Outgoing(NamedTuple):
     message: Message
 
 
+class QueueBusy(Exception):
+    """The task's queue can't safely take it until its workers have made room."""
+
+
 class Target(ABC):
     """``receipts`` names the key or the queue that holds this project's receipts."""
 
@@ -31,7 +35,12 @@ class Target(ABC):
 
     @abstractmethod
     def send(self, outgoing: Outgoing) -> None:
-        """Store a task with its receipt. Raise ``Discard`` if the broker refuses it, but may take others."""
+        """Store a task with its receipt.
+
+        Raises:
+            Discard: The broker refuses this task, but may take others.
+            QueueBusy: Send it again when ``wait_for_room()`` has returned its queue.
+        """
 
     @abstractmethod
     def list_receipts(self) -> set[str]:
@@ -40,6 +49,10 @@ class Target(ABC):
     @abstractmethod
     def forget(self, receipts: Collection[str]) -> None:
         """Delete the receipts that were listed or sent since the last call."""
+
+    def wait_for_room(self, queues: Collection[str]) -> Collection[str]:
+        """Return the busy queues that can take a task again, or none if the move should end."""
+        return queues
 
     def take_dropped(self) -> list[TaskMessage]:
         """Return the tasks that the broker has confirmed and then dropped."""
