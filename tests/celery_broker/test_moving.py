@@ -574,6 +574,26 @@ def test_two_moves_from_one_broker_store_each_task_once(queue, echo, broker, mon
     assert sorted(stored_ids()) == sorted(sent)
 
 
+@pytest.mark.parametrize("is_inbound", [True, False])
+def test_sigterm_ends_a_move_after_its_batch(queue, echo, broker, monkeypatch, is_inbound):
+    sent = [each.id for each in send(echo, broker.url if is_inbound else OWN, BATCH + 1)]
+    module, name, urls = (
+        (inbound, "_store", (broker.url, OWN)) if is_inbound else (outbound, "_send", (OWN, broker.url))
+    )
+    original = getattr(module, name)
+
+    def step(*arguments):
+        assert signal.getsignal(signal.SIGTERM) is not signal.SIG_DFL  # It would end the test run.
+        signal.raise_signal(signal.SIGTERM)
+        return original(*arguments)
+
+    monkeypatch.setattr(module, name, step)
+    move(*urls, status=3)
+
+    here, there = stored_ids(), ids_of(broker.take(queue))
+    assert ((here, there) if is_inbound else (there, here)) == (sent[:BATCH], sent[BATCH:])
+
+
 #: Sends itself a signal before or after a step of the second batch.
 INTERRUPTED = """
 import os, sys, django
@@ -597,11 +617,18 @@ execute_from_command_line(["manage.py", "pgbroker_move_tasks", *arguments])
 
 
 @pytest.mark.parametrize(
-    "case", [("before", signal.SIGKILL), ("after", signal.SIGKILL), ("after", signal.SIGTERM)], ids=str
+    ("is_inbound", "when", "number"),
+    [
+        (True, "before", signal.SIGKILL),
+        (True, "after", signal.SIGKILL),
+        (False, "after", signal.SIGKILL),
+        pytest.param(False, "before", signal.SIGKILL, marks=pytest.mark.drill),
+        pytest.param(True, "after", signal.SIGTERM, marks=pytest.mark.drill),
+        pytest.param(False, "after", signal.SIGTERM, marks=pytest.mark.drill),
+    ],
+    ids=str,
 )
-@pytest.mark.parametrize("is_inbound", [True, False])
-def test_an_interrupted_move_repeats_and_loses_nothing(queue, echo, broker, is_inbound, case):
-    when, number = case
+def test_an_interrupted_move_repeats_and_loses_nothing(queue, echo, broker, *, is_inbound, when, number):
     sent = [each.id for each in send(echo, broker.url if is_inbound else OWN, 2 * BATCH + 1)]
     step, urls = (("inbound", "_store"), (broker.url, OWN))
     if not is_inbound:

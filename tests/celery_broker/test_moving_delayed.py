@@ -8,7 +8,7 @@ import pytest
 
 from django_pgbroker import postpone_jobs
 from django_pgbroker.contrib.celery.moving import inbound
-from django_pgbroker.contrib.celery.moving.rabbitmq import DELAY_QUEUES, RabbitSource
+from django_pgbroker.contrib.celery.moving.rabbitmq import DELAY_QUEUES, RabbitSource, inspect_queues
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import DeadLetter, Job
 from django_pgbroker.testing import run_jobs
@@ -48,10 +48,20 @@ def quorum(app, queue):
 def other(rabbitmq):
     """A connection to a RabbitMQ on which a worker has set up delayed delivery."""
     with kombu.Connection(rabbitmq.url, transport_options={"confirm_publish": True}) as connection:
-        delays.declare_native_delayed_delivery_exchanges_and_queues(connection, "classic")
+        if not inspect_queues(connection, DELAY_QUEUES[:1]):
+            delays.declare_native_delayed_delivery_exchanges_and_queues(connection, "classic")
         yield connection
-        for name in DELAY_QUEUES:
-            connection.default_channel.queue_delete(name)
+        for name in inspect_queues(connection, DELAY_QUEUES):
+            connection.default_channel.queue_purge(name)
+
+
+@pytest.fixture
+def short_delays(monkeypatch):
+    """A delay of about an hour ends after a second, in the queue that ``delay_until_due()`` uses."""
+    original = delays.calculate_routing_key
+    monkeypatch.setattr(
+        delays, "calculate_routing_key", lambda seconds, key: original(1 if 3_000 < seconds <= 3_600 else seconds, key)
+    )
 
 
 def delay(other, message, seconds, key):
@@ -62,7 +72,7 @@ def delay(other, message, seconds, key):
 def delay_until_due(other, message, quorum):
     quorum(other.default_channel).declare()
     delays.bind_queue_to_native_delayed_delivery_exchange(other, quorum)
-    delay(other, message, 3, quorum.routing_key)
+    delay(other, message, 1, quorum.routing_key)
     wait_until(lambda: other.default_channel.queue_declare(quorum.name, passive=True).message_count, "it is due")
 
 
@@ -115,7 +125,8 @@ def test_a_stored_task_is_recognized_after_its_delay(app, quorum, echo, rabbitmq
     assert stored_ids() == ["once"]
 
 
-def test_a_task_stays_until_a_worker_has_set_up_delayed_delivery(quorum, echo, rabbitmq):
+def test_a_task_stays_until_a_worker_has_set_up_delayed_delivery(quorum, echo, rabbitmq, other):
+    other.default_channel.queue_delete(DELAY_QUEUES[0])
     later = echo.apply_async(eta=NEXT_MONTH)
 
     move(OWN, rabbitmq.url, status=3)
@@ -123,8 +134,9 @@ def test_a_task_stays_until_a_worker_has_set_up_delayed_delivery(quorum, echo, r
     assert stored_ids() == [later.id]
 
 
+@pytest.mark.usefixtures("short_delays")
 def test_a_task_waits_in_delayed_delivery(quorum, echo, rabbitmq, other):
-    later, soon = echo.apply_async(eta=NEXT_MONTH), echo.apply_async(countdown=5)
+    later, soon = echo.apply_async(eta=NEXT_MONTH), echo.apply_async(countdown=3_600)
 
     move(OWN, rabbitmq.url)
 
@@ -133,11 +145,12 @@ def test_a_task_waits_in_delayed_delivery(quorum, echo, rabbitmq, other):
     assert stored_ids() == [later.id]
 
 
+@pytest.mark.usefixtures("short_delays")
 def test_a_task_can_pass_through_delayed_delivery_twice(app, quorum, echo, rabbitmq, other):
     """RabbitMQ drops a message that returns to a queue in which it has expired before."""
     delay_until_due(other, app.amqp.as_task_v2("twice", "shop.echo"), quorum)
     move(rabbitmq.url, OWN)
-    postpone_jobs(Job.objects.get().pk, run_at=datetime.now(UTC) + timedelta(seconds=3.9), actor="test")
+    postpone_jobs(Job.objects.get().pk, run_at=datetime.now(UTC) + timedelta(hours=1), actor="test")
 
     move(OWN, rabbitmq.url)
 

@@ -123,18 +123,22 @@ def slow_worker(rabbitmq, queue):
 
 @pytest.mark.parametrize("is_inbound", [True, False], ids=["in", "out"])
 @pytest.mark.parametrize(
-    ("name", "server", "options"),
+    ("name", "server", "options", "stride"),
     [
-        ("redis", "broker", {"retry_on_timeout": True}),
-        ("redis", "database", {}),
-        ("rabbitmq", "broker", QUORUM),
-        pytest.param("redis", "broker", {}, marks=pytest.mark.drill),
-        pytest.param("rabbitmq", "broker", {}, marks=pytest.mark.drill),
-        pytest.param("rabbitmq", "database", {}, marks=pytest.mark.drill),
+        ("redis", "broker", {"retry_on_timeout": True}, 1),
+        ("redis", "database", {}, 4),
+        ("rabbitmq", "broker", QUORUM, 4),
+        pytest.param("redis", "database", {}, 1, marks=pytest.mark.drill),
+        pytest.param("rabbitmq", "broker", QUORUM, 1, marks=pytest.mark.drill),
+        pytest.param("redis", "broker", {}, 1, marks=pytest.mark.drill),
+        pytest.param("rabbitmq", "broker", {}, 1, marks=pytest.mark.drill),
+        pytest.param("rabbitmq", "database", {}, 1, marks=pytest.mark.drill),
     ],
     ids=str,
 )
-def test_each_task_moves_once_whichever_reply_is_lost(app, queue, request, *, name, server, options, is_inbound):
+def test_each_task_moves_once_whichever_reply_is_lost(
+    app, queue, request, *, name, server, options, stride, is_inbound
+):
     """All tasks have the same ID, the last is equal to the first, and each is consumed before the move is repeated."""
     broker, arrived = request.getfixturevalue(name), []
     task = declare(app, name="shop.note")(lambda number: arrived.append(number))  # noqa: PLW0108
@@ -153,7 +157,7 @@ def test_each_task_moves_once_whichever_reply_is_lost(app, queue, request, *, na
         declare_queue(broker, queue, options)
     with losing_replies_of(server, broker) as (proxy, url):
         urls = (url, OWN) if is_inbound else (OWN, url)
-        for step in count(1):
+        for step in count(stride, stride):
             arrived.clear()
             task_id = str(uuid4())
             for size in (2, 1):
