@@ -92,7 +92,7 @@ def view_task(detail: JobDetail) -> TaskView | None:
     is_sensitive = list_sensitive(detail.payload_row.arguments, find_sensitive(detail.job.job_type.name))
     task = StoredTask.read(None if is_sensitive else stored.get("envelope"), stored.get("body"))
     call = make_printable(task.write_call(detail.job.job_type.name))
-    retry = _read_retry(detail, stored) if task.is_body_public else None
+    retry = _read_retry(detail, stored) if task.is_decoded else None
     retry_call = retry and make_printable(retry.write_call(detail.job.job_type.name))
     fields = optional(
         (_("Task ID"), str(stored.get("task_id") or "")),
@@ -136,12 +136,9 @@ def _code(text: str) -> Styled:
 
 def _raw_message(detail: JobDetail, stored: dict[str, Any], task: StoredTask) -> Section:
     remark = ""
-    if not task.is_body_public:
+    if not task.is_decoded:
         stored = {
             name: value for name, value in stored.items() if name != "body" and (task.headers or name != "envelope")
         }
-        remark = _(
-            "The body is left out, because it may have arguments that argsrepr or kwargsrepr hides. Run "
-            "“manage.py pgbroker_jobs show %(id)s” to see it."
-        ) % {"id": detail.job.pk}
+        remark = _("The body is left out. Run “manage.py pgbroker_jobs show %(id)s” to see it.") % {"id": detail.job.pk}
     return JobSection(_("Raw message"), text=pretty_json(stored), remark=remark, layout="folded")

@@ -17,6 +17,12 @@ from django_pgbroker.domain.errors import InvalidPayload, show_value
 #: The name of the positional arguments that have no parameter, as for a Django task.
 UNNAMED = "*args"
 
+#: The envelope leaves out a repr with this text.
+EMPTY_REPRS = {"argsrepr": "()", "kwargsrepr": "{}"}
+
+#: The first key of an envelope if the sender has found that no repr hides anything. The search can't find that out.
+REPRS_OK = "reprs_ok"
+
 _JSON = "application/json"
 
 #: A project that sends a format has its library.
@@ -64,6 +70,8 @@ class Call(NamedTuple):
     args: Sequence[Any]
     kwargs: Mapping[str, Any]
     offset: int | None = 0
+    argsrepr: object = None
+    kwargsrepr: object = None
 
     def name_arguments(self, parameters: Sequence[str]) -> dict[str, Any]:
         """Return the arguments by name, given the names of the task's positional parameters."""
@@ -74,7 +82,7 @@ class Call(NamedTuple):
 
 def load_json(text: str | bytes) -> Any:
     """Parse the output of kombu's JSON serializer."""
-    return json.loads(text, object_hook=_restore)
+    return json.loads(text, object_hook=_restore if isinstance(text, bytes) or '"__type__"' in text else None)
 
 
 def _restore(value: dict[str, Any]) -> object:
@@ -107,38 +115,46 @@ def decode_body(envelope: Mapping[str, Any], body: Any) -> Body:
     raise InvalidPayload("body", "The message isn't a task of Celery's protocol 2.")
 
 
-def list_calls(task: str, body: Body) -> Iterator[Call]:
+def list_calls(task: str, body: Body, headers: Mapping[str, Any] | None = None) -> Iterator[Call]:
     """Yield the task's own call, and then every call that it carries: later steps, callbacks and chunks."""
-    yield from _expand(Call(task, body.args, body.kwargs), 1 if task == "celery.chord_unlock" else None)
-    yield from _find_signatures(body.embedded, 1)
+    own = Call(task, body.args, body.kwargs, 0, **_pick_reprs({} if headers is None else {**EMPTY_REPRS, **headers}))
+    yield from _expand(own, 1 if task == "celery.chord_unlock" else None, {})
+    yield from _find_signatures(body.embedded, 1, {})
 
 
-def _expand(call: Call, offset: int | None) -> Iterator[Call]:
-    """``offset`` is that of the signatures among the call's arguments."""
+def _pick_reprs(options: object) -> dict[str, Any]:
+    given = options if isinstance(options, dict) else {}
+    return {name: given[name] for name in EMPTY_REPRS if given.get(name) is not None}
+
+
+def _expand(call: Call, offset: int | None, reprs: dict[str, Any]) -> Iterator[Call]:
+    """``offset`` and ``reprs`` are those of the signatures among the call's arguments."""
     yield call
     match call.task, call.kwargs:
         case "celery.map" | "celery.starmap" | "celery.chunks", {"task": {"task": name}, "it": list(items)}:
             for item in items:
                 is_spread = call.task != "celery.map" and isinstance(item, list)
                 yield Call(str(name), item if is_spread else [item], {})
-    yield from _find_signatures([*call.args, call.kwargs], offset)
+    yield from _find_signatures([*call.args, call.kwargs], offset, reprs)
 
 
-def _find_signatures(value: object, offset: int | None) -> Iterator[Call]:
+def _find_signatures(value: object, offset: int | None, reprs: dict[str, Any]) -> Iterator[Call]:
     match value:
         case {"task": str(task), "args": list(args), "kwargs": dict(kwargs), **rest}:
             own = 0 if rest.get("immutable") else offset
             is_canvas = rest.get("subtask_type") in ("chain", "group", "chord")
-            # A canvas passes what it receives, and its own arguments, on to its members.
+            # A canvas passes what it receives, and its own arguments and options, on to its members.
             is_known = is_canvas and not (args or rest.get("immutable"))
-            yield from _expand(Call(task, args, kwargs, own), offset if is_known else None)
-            yield from _find_signatures(rest, 1)
+            reprs = reprs | _pick_reprs(rest.get("options"))
+            call = Call(task, args, kwargs, own, reprs.get("argsrepr"), None if is_canvas else reprs.get("kwargsrepr"))
+            yield from _expand(call, offset if is_known else None, reprs if is_canvas else {})
+            yield from _find_signatures(rest, 1, {})
         case dict():
             for key, each in value.items():
-                yield from _find_signatures(each, _ERRBACK_OFFSET if key in _ERRBACK_KEYS else offset)
+                yield from _find_signatures(each, _ERRBACK_OFFSET if key in _ERRBACK_KEYS else offset, reprs)
         case list():
             for each in value:
-                yield from _find_signatures(each, offset)
+                yield from _find_signatures(each, offset, reprs)
 
 
 def read_reprs(headers: Mapping[str, Any]) -> Call:

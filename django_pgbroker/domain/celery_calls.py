@@ -1,7 +1,6 @@
 """Write a stored Celery message as the call that sent it, without Celery. Only JSON is ever decoded.
 
-A caller can hide arguments with ``argsrepr`` and ``kwargsrepr``, but Celery also fills in these headers by default. So
-the body is used only if they say the same as the body does, apart from what Celery leaves out of a large value.
+Pass a message after ``hide_arguments()``. Arguments with a repr of the caller's own are shown as that repr.
 """
 
 import json
@@ -12,7 +11,8 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Self
 
-from django_pgbroker.domain.celery_arguments import decode_body, load_json
+from django_pgbroker.domain.celery_arguments import EMPTY_REPRS, decode_body, load_json
+from django_pgbroker.domain.celery_reprs import REPR_LEVELS, is_default_repr, quote_like_celery
 from django_pgbroker.domain.errors import InvalidPayload
 
 UNKNOWN = "…"
@@ -21,12 +21,6 @@ UNKNOWN = "…"
 _MAX_JSON_LENGTH = 256 * 1024
 _MAX_REPR_LENGTH = 4_000
 _MAX_MEMBERS = 5
-
-#: Celery's default repr has this many levels. It is cut near character 1,024, after a word or a value.
-_REPR_LEVELS = 3
-_REPR_LENGTH = 1_024
-_CUT_POSITIONS = range(_REPR_LENGTH - 100, _REPR_LENGTH + 16)
-_CUT_END = re.compile(r"(?:\.\.\.'?(?:, \.\.\.)?|, \.\.\.)[\]}]*+\Z")
 
 _TOKEN = re.compile(r"""('(?:\\'|[^'])*+'|"(?:\\.|[^"\\])*+")(: )?|[()\[\]{}]""")
 
@@ -67,16 +61,15 @@ class StoredTask:
         """Return the signatures of the ``chain``, the ``chord``, the ``callbacks`` or the ``errbacks``, in order."""
         found = self._parts[2].get(kind)
         steps = found if isinstance(found, list) else [found] if found else []
-        return [_write_signature(each, {}) for each in (reversed(steps) if kind == "chain" else steps)]
+        return [_write_signature(each) for each in (reversed(steps) if kind == "chain" else steps)]
 
     @property
-    def is_body_public(self) -> bool:
-        """Whether the body is known to have no hidden arguments, also of later steps."""
-        return None not in self._shown_values and not re.search(r'argsrepr"', str(self.body))
+    def is_decoded(self) -> bool:
+        return self._parts[0] is not None
 
     @property
     def _reprs(self) -> dict[str, Any]:
-        return {"argsrepr": "()", "kwargsrepr": "{}", **self.headers}
+        return {**EMPTY_REPRS, **self.headers}
 
     @cached_property
     def _parts(self) -> tuple[Any, Any, Mapping[str, Any]]:
@@ -88,7 +81,7 @@ class StoredTask:
 
     @cached_property
     def _shown_values(self) -> tuple[Any, Any]:
-        """The positional and the keyword arguments, each only if its repr hides nothing."""
+        """The positional and the keyword arguments, each only if it has the default repr."""
         args, kwargs, _ = self._parts
         return (
             args if is_default_repr(self._reprs["argsrepr"], args) else None,
@@ -107,31 +100,8 @@ def _as_dict(value: object) -> dict[str, Any]:
     return value if isinstance(value, dict) else {}
 
 
-def is_default_repr(text: object, value: object) -> bool:
-    if not isinstance(text, str):
-        return text is None
-    given = _without_tuples(text)
-    default = _without_tuples(write_default_repr(value))
-    if given == default:
-        return True
-    cut = _CUT_END.search(given, _CUT_POSITIONS.start)
-    if not (cut and cut.start() in _CUT_POSITIONS and default.startswith(given[: cut.start()])):
-        return False
-    # Celery would not have cut a string that ends within its limit.
-    return len(default) > _REPR_LENGTH and not re.search(r"(?<!\\)'", default[cut.start() : _REPR_LENGTH])
-
-
 def write_default_repr(value: object) -> str:
-    return _write_value(value, _quote_like_celery, _REPR_LEVELS, "...")
-
-
-def _without_tuples(text: str) -> str:
-    """JSON has turned every tuple into a list."""
-    return text.replace(",)", ")").replace("(", "[").replace(")", "]")
-
-
-def _quote_like_celery(text: str) -> str:
-    return "'{}'".format(text.replace("'", "\\'"))
+    return _write_value(value, quote_like_celery, REPR_LEVELS, "...")
 
 
 def _quote(text: str) -> str:
@@ -188,18 +158,15 @@ def _cut(text: str) -> str:
     return text if len(text) <= _MAX_REPR_LENGTH else text[:_MAX_REPR_LENGTH] + UNKNOWN
 
 
-def _write_signature(signature: object, inherited: Mapping[str, Any], levels: int = 4) -> str:
-    """A group, chord or chain passes its options on to its members."""
+def _write_signature(signature: object, levels: int = 4) -> str:
     if not (levels and isinstance(signature, dict)):
         return UNKNOWN
-    own = _as_dict(signature.get("options"))
-    reprs = {**inherited, **{name: own[name] for name in ("argsrepr", "kwargsrepr") if own.get(name) is not None}}
     args, kwargs = signature.get("args") or [], _as_dict(signature.get("kwargs"))
 
     def write_members(members: object, separator: str = ", ") -> str:
         if not isinstance(members, list):
-            return _write_signature(members, reprs, levels - 1)
-        written = [_write_signature(each, reprs, levels - 1) for each in members[:_MAX_MEMBERS]]
+            return _write_signature(members, levels - 1)
+        written = [_write_signature(each, levels - 1) for each in members[:_MAX_MEMBERS]]
         return separator.join(written + [UNKNOWN] * (len(members) > _MAX_MEMBERS))
 
     match signature.get("subtask_type"):
@@ -210,8 +177,5 @@ def _write_signature(signature: object, inherited: Mapping[str, Any], levels: in
         case "chord":
             return f"chord([{write_members(kwargs.get('header'))}], {write_members(kwargs.get('body'))})"
         case None:
-            name = str(signature.get("task"))
-            return _write_call(
-                name, None if "argsrepr" in reprs else args, None if "kwargsrepr" in reprs else kwargs, reprs
-            )
+            return _write_call(str(signature.get("task")), args, kwargs, {})
     return f"{signature.get('task')}({UNKNOWN})"

@@ -1,4 +1,7 @@
-"""Find and hide the credentials in a stored Celery task: in its call, its later steps and its headers."""
+"""Find and hide the credentials in a stored Celery task: in its call, its later steps and its headers.
+
+A value that the caller hides with ``argsrepr`` or ``kwargsrepr`` counts as a credential.
+"""
 
 import json
 import re
@@ -6,11 +9,23 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import date, time
 from decimal import Decimal
+from functools import reduce
+from operator import getitem
 from typing import Any
 from uuid import UUID
 
-from django_pgbroker.domain.celery_arguments import Body, Call, decode_body, list_calls, load_json, read_reprs
-from django_pgbroker.domain.celery_calls import is_default_repr, write_default_repr
+from django_pgbroker.domain.celery_arguments import (
+    EMPTY_REPRS,
+    UNNAMED,
+    Body,
+    Call,
+    decode_body,
+    list_calls,
+    load_json,
+    read_reprs,
+)
+from django_pgbroker.domain.celery_calls import write_default_repr
+from django_pgbroker.domain.celery_reprs import REPR_LENGTH, find_masked, is_default_repr
 from django_pgbroker.domain.credentials import (
     Path,
     find_credentials,
@@ -29,16 +44,20 @@ type FindParameters = Callable[[str], Sequence[str]]
 #: What Celery can put before a step's own arguments: nothing, a result, or a request, an exception and a traceback.
 _OFFSETS = (0, 1, 3)
 
-_REPRS = ("argsrepr", "kwargsrepr")
-
 #: The start of a signature in a repr.
 _SIGNATURE = re.compile(r"\{'task': '([^']*)'")
 
 
 def find_in_call(call: Call, find_parameters: FindParameters) -> Iterator[tuple[Path, Any]]:
-    for position, name in _find_positions(call, find_parameters).items():
-        yield (name,), call.args[position]
-    yield from find_credentials({"*args": call.args} | dict(call.kwargs))
+    found: dict[Path, Any] = {(name,): call.args[i] for i, name in _find_positions(call, find_parameters).items()}
+    found.update(find_credentials({UNNAMED: call.args} | dict(call.kwargs)))
+    for (key, *rest), value in find_masked(call):
+        if isinstance(key, int):
+            names = () if call.offset is None else find_parameters(call.task)[call.offset + key :]
+            found[(names[0], *rest) if names else (UNNAMED, key, *rest)] = value
+        else:
+            found[key, *rest] = value
+    yield from found.items()
 
 
 def _find_positions(call: Call, find_parameters: FindParameters) -> dict[int, str]:
@@ -71,7 +90,7 @@ class TaskCredentials:
     def find(self) -> Iterator[tuple[Path, Any]]:
         """The path of a later step's credential starts with the name of its task."""
         body = self._decode()
-        own, *later = list_calls(self._task, body) if body else [read_reprs(self._headers)]
+        own, *later = list_calls(self._task, body, self._headers) if body else [read_reprs(self._headers)]
         yield from find_in_call(own, self._find_parameters)
         for call in later:
             yield from (((call.task, *path), value) for path, value in find_in_call(call, self._find_parameters))
@@ -90,7 +109,7 @@ class TaskCredentials:
                 changed["body"] = REDACTED
         elif (hidden := self._hide_body(secrets)) != list(body):
             changed["body"] = REDACTED if self._envelope.get("is_base64") else _write_json(hidden)
-            for name, old, new in zip(_REPRS, body, hidden, strict=False):
+            for name, old, new in zip(EMPTY_REPRS, body, hidden, strict=False):
                 if isinstance(text := headers.get(name), str) and old != new:
                     is_default = is_default_repr(text, old)
                     headers = headers | {name: write_default_repr(new) if is_default else _hide_text(text, secrets)}
@@ -101,7 +120,12 @@ class TaskCredentials:
     def _hide_body(self, secrets: Secrets) -> list[Any]:
         body = self._decode()
         assert body is not None
-        for call in list(list_calls(self._task, body)):
+        calls = list(list_calls(self._task, body, self._headers))
+        for call in calls:
+            for path, _ in list(find_masked(call)):
+                values: Any = call.args if isinstance(path[0], int) else call.kwargs
+                reduce(getitem, path[:-1], values)[path[-1]] = REDACTED
+        for call in calls:
             for position in _find_positions(call, self._find_parameters):
                 call.args[position] = REDACTED  # type: ignore[index]
             if call.task == "celery.map" and isinstance(items := call.kwargs.get("it"), list):
@@ -114,7 +138,7 @@ def hide_reprs(task: str, headers: Mapping[str, Any], find_parameters: FindParam
     """Return ``argsrepr`` and ``kwargsrepr`` without credentials, when the values are not at hand."""
     reprs = {
         name: _cut_signatures(hide_in_repr(text), find_parameters)
-        for name in _REPRS
+        for name in EMPTY_REPRS
         if isinstance(text := headers.get(name), str)
     }
     if reprs.get("argsrepr", "()") not in ("()", "[]") and any(map(is_credential_name, find_parameters(task))):
@@ -128,9 +152,10 @@ def hide_reprs(task: str, headers: Mapping[str, Any], find_parameters: FindParam
 
 
 def _cut_signatures(text: str, find_parameters: FindParameters) -> str:
-    """End a repr at the first signature that can have a credential by position, as in the call of ``map()``."""
+    """End a repr at the first signature that can have a credential by position or a repr, as in ``map()``."""
+    can_have_repr = "argsrepr': " in text or len(text) >= REPR_LENGTH
     for found in _SIGNATURE.finditer(text):
-        if any(map(is_credential_name, find_parameters(found[1]))):
+        if can_have_repr or any(map(is_credential_name, find_parameters(found[1]))):
             return f"{text[: found.end()]}, ...{'}' if text.startswith('{') else ')'}"
     return text
 

@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any
 
 from django_pgbroker.domain.credentials import Path, find_credentials, hide_credentials, is_redacted, keep_credentials
+from django_pgbroker.domain.errors import InvalidPayload
 from django_pgbroker.domain.payload import ENCRYPTED_KEY
 from django_pgbroker.domain.redaction import REDACTED, Secrets, active_secrets
 from django_pgbroker.domain.sensitive import StoredArguments, keep_secrets, list_sensitive, list_texts, redact_stored
@@ -59,6 +60,9 @@ def keep_hidden(given: Mapping[str, Any], former: Any, declared: Collection[str]
         for name, value in given.items()
         if name in old and shown[name] != old[name] and (is_redacted(value) or value == shown[name])
     }
+    if _is_task(former) and "body" in kept and given.get("envelope") not in (shown.get("envelope"), REDACTED):
+        # The envelope has the reprs and the task's name, so another one could show the body.
+        raise InvalidPayload("arguments.envelope", "To change the envelope, also enter the body's hidden values.")
     names = {*list_sensitive(former, declared), *kept}
     given = keep_secrets({**given, **dict.fromkeys(kept, REDACTED)}, former, names)
     return dict(keep_credentials(dict(given), old))

@@ -132,12 +132,12 @@ def test_a_retry_with_its_own_job_takes_its_own_reprs(operator, app):
     assert SECRET not in Pages(operator, Job.objects.get().pk).markup
 
 
-def test_the_next_steps_are_shown_with_their_own_reprs(operator, send):
+def test_the_next_steps_are_shown_without_what_their_reprs_hide(operator, send):
     hidden = send.s(SECRET, to="ops").set(argsrepr="('***',)")
     chain(send.s(1), hidden, send.si(3), group(send.s(4), hidden.clone())).delay()
     pages = Pages(operator, Job.objects.get().pk)
 
-    assert pages.code("Next step") == 'shop.send_receipt("***", to="ops")'
+    assert pages.code("Next step") == 'shop.send_receipt("[redacted]", to="ops")'
     assert pages.code("Later steps").startswith("shop.send_receipt(3) | group(shop.send_receipt(4), ")
     assert SECRET not in pages.markup
 

@@ -181,6 +181,12 @@ def test_a_secret_reaches_no_page_search_log_alert_metric_or_error_tracker(  # n
     def retried(self, user, password):
         raise self.retry(countdown=0, exc=ValueError(password), args=[f"{user}!", password])
 
+    @app.task(name="shop.charge", bind=True, shared=False)
+    def charge(self, user, card, retry=None):
+        if retry is not None and not self.request.retries:
+            raise self.retry(countdown=0, exc=ValueError(card), **retry)
+        leak(card)
+
     def enqueue_each(delay):
         later = {"countdown": delay}
         arguments = [
@@ -191,7 +197,12 @@ def test_a_secret_reaches_no_page_search_log_alert_metric_or_error_tracker(  # n
             (keywords, {"client_secret": MARKER}),
             (returned, {"token": MARKER}),
         ]
+        masked = {"argsrepr": "('alice', '<card>')", **later}
         results = [
+            charge.apply_async(["alice", MARKER], **masked),
+            charge.apply_async(["alice"], {"card": MARKER}, kwargsrepr="{'card': '***'}", **later),
+            charge.apply_async(["alice", MARKER], {"retry": {}}, **masked),
+            chain(connect.s("alice").set(**later), charge.si("alice", MARKER).set(**masked)).delay().parent,
             celery_task.apply_async(["alice"], {"password": MARKER}, **later),
             celery_task.apply_async(["alice", MARKER], **later),
             celery_task.apply_async(["alice", MARKER], serializer="pickle", **later),
@@ -206,6 +217,8 @@ def test_a_secret_reaches_no_page_search_log_alert_metric_or_error_tracker(  # n
 
     ran = enqueue_each(0)
     django_task.enqueue("alice", MARKER)
+    charge.apply_async(["alice", MARKER], {"retry": {"priority": 3}}, argsrepr="(hidden)")  # The retry is a new job.
+    charge.apply_async(["alice", MARKER], serializer="pickle", argsrepr="(hidden)")
     definition = {"job": "shop.record", "arguments": {"user": "a", "server": vars(Server("m", MARKER))}, "every": 86400}
     schedule = broker.create_schedule("nightly", definition, actor="ops")
     run_until_empty()
@@ -214,7 +227,7 @@ def test_a_secret_reaches_no_page_search_log_alert_metric_or_error_tracker(  # n
     broker.edit_job(waiting[4], {"user": "bob", "client_secret": MARKER}, actor="ops")
     aggregate(gateway)
     ids = [*ArchivedJob.objects.values_list("pk", flat=True), *waiting]
-    assert (len(ids), ArchivedJob.objects.filter(error_message="refused [redacted]").count()) == (2 * len(ran) + 1, 11)
+    assert (len(ids), ArchivedJob.objects.filter(error_message="refused [redacted]").count()) == (2 * len(ran) + 4, 16)
 
     # Pages and commands
     pages = [ADMIN, *map(list_url, MODELS), detail_url("schedule", schedule)]
@@ -254,7 +267,7 @@ def test_a_secret_reaches_no_page_search_log_alert_metric_or_error_tracker(  # n
     for text in (MARKER, MARKER[:8], f'\'"password": "{MARKER[:3]}\'', *(f"{key}={MARKER}" for key in keys)):
         assert search(text) == set(), text
         assert not viewer.get(list_url("job"), {"q": text}).context["cl"].result_list
-    assert search("alice") >= {*waiting[:4], waiting[-1]}
+    assert search("alice") >= {*waiting[:4], *waiting[6:10], waiting[-1]}
     assert search("server.host=mail") == {ran[3], waiting[3]}
 
     # Reveal

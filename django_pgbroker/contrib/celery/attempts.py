@@ -13,7 +13,7 @@ from django.db import DEFAULT_DB_ALIAS, Error
 
 from django_pgbroker.contrib.celery.consumer.link import Finished
 from django_pgbroker.contrib.celery.consumer.prefork import PreforkTask, Whereabouts
-from django_pgbroker.contrib.celery.hidden_arguments import watch_call
+from django_pgbroker.contrib.celery.hidden_arguments import read_call, watch_call
 from django_pgbroker.contrib.celery.names import job_type_name
 from django_pgbroker.contrib.celery.receivers import REPORT, describe_failure
 from django_pgbroker.contrib.celery.reporting import find_state
@@ -37,6 +37,7 @@ class Attempt:
         #: If set, this is the outcome. Celery then stores no state, because another worker may be running the task.
         self.given_up: Finished | None = None
         self._reports = [report]
+        self._secrets = watch_call(Secrets(), read_call(request.type, request))
         self._is_requeued = self._is_revoked = self._is_exit_reported = False
         self._prefork_task: PreforkTask | None = None
         self._celerys = {name: getattr(request, name) for name in _WRAPPED}
@@ -124,9 +125,8 @@ class Attempt:
         self._finish(lambda: self._read_error(error)._replace(is_reported=False))
 
     def _call(self, name: str, read: Callable[[], Finished] | None, *args: Any, **options: Any) -> None:
-        request = self.request
         redact_log_records()
-        with redacting(watch_call(Secrets(), request.type, request.args, request.kwargs)):
+        with redacting(self._secrets):
             try:
                 if not self.given_up:
                     self._celerys[name](*args, **options)

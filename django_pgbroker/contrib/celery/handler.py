@@ -17,10 +17,10 @@ from django_pgbroker.contrib.celery.connections import (
     run_outside_transaction,
     use_database,
 )
-from django_pgbroker.contrib.celery.hidden_arguments import watch_call
+from django_pgbroker.contrib.celery.hidden_arguments import read_call, watch_call
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import node_name
-from django_pgbroker.contrib.celery.publishing import hold_message, publish
+from django_pgbroker.contrib.celery.publishing import hold_message, publish, running_call
 from django_pgbroker.contrib.celery.receivers import watch_task_errors
 from django_pgbroker.contrib.celery.recording.redrive import send_to_broker
 from django_pgbroker.contrib.celery.reporting import describe_expected, read_context, report_lost, report_revoked
@@ -52,8 +52,9 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
         return sent
     _prepare_process(task.app)
     request = _receive(ctx, task, message)
+    call = read_call(request.type, request)
     if (secrets := active_secrets.get()) is not None:
-        watch_call(secrets, request.type, request.args, request.kwargs)
+        watch_call(secrets, call)
     successors: list[TaskMessage] = []
     is_next = partial(is_next_attempt, ctx._claim, list_job_options(message), message.headers["retries"])
     is_saved = False
@@ -68,10 +69,12 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
         return True
 
     hold_message.set(hold)
+    outer_call = running_call.set(call)
     try:
         info, failure, text = _trace(ctx, request)
     finally:
         hold_message.set(None)
+        running_call.reset(outer_call)
 
     try:
         if failure and failure.state == states.RETRY and len(successors) == 1 and is_next(successors[0]):

@@ -1,12 +1,13 @@
 """Keep a task's credentials out of its errors and of Celery's own log records."""
 
 import logging
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
 from django_pgbroker.domain.celery_arguments import Call
 from django_pgbroker.domain.celery_credentials import find_in_call, hide_reprs
+from django_pgbroker.domain.celery_reprs import is_default_repr
 from django_pgbroker.domain.redaction import Secrets, active_secrets
 from django_pgbroker.domain.sensitive import list_texts
 from django_pgbroker.runtime.hidden_arguments import find_parameters
@@ -16,9 +17,19 @@ from django_pgbroker.runtime.redaction import redact_fields
 _LOGGERS = ("celery.app.trace", "celery.worker.strategy")
 
 
-def watch_call(secrets: Secrets, task: str, args: Sequence[Any] | None, kwargs: Mapping[str, Any] | None) -> Secrets:
+def read_call(task: str, request: Any) -> Call:
+    """Return the call of a ``Request`` or a ``Context``. Do so before the task runs, which can change its arguments."""
+    args, kwargs = request.args or (), request.kwargs or {}
+    argsrepr, kwargsrepr = (
+        None if is_default_repr(text := getattr(request, name, None), values) else text
+        for name, values in (("argsrepr", args), ("kwargsrepr", kwargs))
+    )
+    return Call(task, args, kwargs, 0, argsrepr, kwargsrepr)
+
+
+def watch_call(secrets: Secrets, call: Call) -> Secrets:
     """Add the credentials of a decoded call. The stored message lacks those of a retry, and a pickle isn't read."""
-    secrets.add_later(partial(_list_texts, Call(task, args or (), kwargs or {})))
+    secrets.add_later(partial(_list_texts, call))
     return secrets
 
 

@@ -3,6 +3,7 @@
 import json
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
+from contextlib import suppress
 from datetime import datetime
 from functools import cache
 from typing import Any, NamedTuple
@@ -15,6 +16,8 @@ from kombu.utils import json as kombu_json
 
 from django_pgbroker.contrib.celery.app import get_app, read_setting
 from django_pgbroker.contrib.celery.names import node_name
+from django_pgbroker.domain.celery_arguments import EMPTY_REPRS, REPRS_OK, Body, Call, list_calls, load_json
+from django_pgbroker.domain.celery_reprs import find_masked
 
 _DEFAULT_FORMAT = {"content_type": "application/json", "content_encoding": "utf-8", "is_base64": False}
 _MISSING = object()
@@ -72,13 +75,25 @@ class TaskMessage(NamedTuple):
         task_id = str(self.task_id).replace("\0", "")
         body_format = dict(zip(_DEFAULT_FORMAT, (self.content_type, self.content_encoding, not is_text), strict=True))
         envelope = {
+            **({REPRS_OK: 1} if is_text and self._hides_nothing() else {}),
             "queue": self.queue,
             **_without(_DEFAULT_FORMAT, body_format),
-            "headers": _without(_default_headers(task_id), self.headers),
+            # A sender other than Celery may write no reprs, which must not be taken for empty ones.
+            "headers": _without(_default_headers(task_id), dict.fromkeys(EMPTY_REPRS) | self.headers),
             "properties": _without(_default_properties(task_id, self.queue), self.properties),
         }
         text = body if isinstance(body, str) else body.decode()
         return {"task_id": task_id, "body": text, "envelope": _encoder.encode(envelope)}
+
+    def _hides_nothing(self) -> bool:
+        """Return whether the reprs of a JSON message, and of the calls that it carries, are known to hide nothing."""
+        with suppress(TypeError, ValueError, RecursionError):
+            body = Body(*load_json(self.body))
+            calls = [Call("", body.args, body.kwargs, 0, *map(self.headers.get, EMPTY_REPRS))]
+            if 'argsrepr"' in str(self.body):  # Looking for signatures in a large body is slow.
+                calls += list_calls("", body)
+            return not any(any(find_masked(each)) for each in calls)
+        return False
 
     @classmethod
     def from_arguments(cls, arguments: Mapping[str, Any]) -> "TaskMessage":
@@ -115,7 +130,7 @@ def _default_headers(task_id: str) -> dict[str, Any]:
     return {
         "lang": "py", "id": task_id, "root_id": task_id, "parent_id": None, "shadow": None, "eta": None,
         "expires": None, "group": None, "group_index": None, "retries": 0, "timelimit": [None, None],
-        "argsrepr": "()", "kwargsrepr": "{}", "ignore_result": False, "replaced_task_nesting": 0,
+        **EMPTY_REPRS, "ignore_result": False, "replaced_task_nesting": 0,
         "stamped_headers": None, "stamps": {},
     }  # fmt: skip
 

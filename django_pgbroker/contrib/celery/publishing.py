@@ -21,6 +21,8 @@ from django_pgbroker.contrib.celery.priorities import to_job_priority
 from django_pgbroker.contrib.celery.queues import find_job_queue, load_default_name, own_queue
 from django_pgbroker.contrib.celery.setting_names import spell
 from django_pgbroker.contrib.celery.uncommitted import remember_until_commit
+from django_pgbroker.domain.celery_arguments import EMPTY_REPRS, Call
+from django_pgbroker.domain.celery_reprs import find_masked
 from django_pgbroker.domain.destinations import DIRECT
 from django_pgbroker.domain.internal_headers import CELERY_HEADER, STRICT_HEADER
 from django_pgbroker.domain.job_spec import NewJob
@@ -44,6 +46,9 @@ hold_message: ContextVar[Callable[[TaskMessage], bool] | None] = ContextVar("pgb
 #: While Celery's worker runs a task, such messages that got no second connection. They are sent when the task ends.
 deferred_messages: ContextVar[list[TaskMessage] | None] = ContextVar("pgbroker_deferred_messages", default=None)
 
+#: The call of the running task, with those of its reprs that aren't Celery's own.
+running_call: ContextVar[Call | None] = ContextVar("pgbroker_running_call", default=None)
+
 
 def check_content_type(message: TaskMessage) -> None:
     if message.content_type == _PICKLE and _PICKLE not in (prepare_accept_content(get_app().conf.accept_content) or ()):
@@ -58,6 +63,8 @@ def publish(message: TaskMessage) -> None:
     check_content_type(message)
     # retry() and replace() publish and then raise, which would roll their messages back inside atomic().
     must_outlast_task = _continues_current_task(message)
+    if must_outlast_task:
+        message = _keep_reprs(message)
     if must_outlast_task and (hold := hold_message.get()) and hold(message):
         return
     if not must_outlast_task and _holds_lock(message) and _can_leave_transaction():
@@ -72,6 +79,14 @@ def publish(message: TaskMessage) -> None:
     except NoSecondConnection:
         assert deferred is not None
         deferred.append(message)
+
+
+def _keep_reprs(message: TaskMessage) -> TaskMessage:
+    """Celery gives a retry the default reprs, which would show the arguments that the caller has hidden."""
+    call, request = running_call.get(), get_app().current_worker_task.request
+    if call and message.task_name == call.task and any(find_masked(call)):
+        return message._replace(headers=message.headers | {name: request.get(name) or "" for name in EMPTY_REPRS})
+    return message
 
 
 def _send(message: TaskMessage, use: Use[Any]) -> None:

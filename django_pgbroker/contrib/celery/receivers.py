@@ -13,10 +13,10 @@ from celery.exceptions import Ignore
 
 from django_pgbroker.contrib.celery.connections import run_outside_transaction
 from django_pgbroker.contrib.celery.consumer.link import Finished
-from django_pgbroker.contrib.celery.hidden_arguments import filter_celerys_records, watch_call
+from django_pgbroker.contrib.celery.hidden_arguments import filter_celerys_records, read_call, watch_call
 from django_pgbroker.contrib.celery.job_types import NO_RETRY_REASON
 from django_pgbroker.contrib.celery.messages import TaskMessage
-from django_pgbroker.contrib.celery.publishing import deferred_messages, hold_message, publish
+from django_pgbroker.contrib.celery.publishing import deferred_messages, hold_message, publish, running_call
 from django_pgbroker.contrib.celery.reporting import describe_expected
 from django_pgbroker.contrib.celery.retries import (
     RETRIED_AS_NEW_JOB,
@@ -109,7 +109,8 @@ def _enter(task: Any, **_: Any) -> None:
         deferred_messages.set([])
         redact_log_records()
         secrets = find_secrets(running.claim.arguments if running.claim else None)
-        active_secrets.set(watch_call(secrets, task.name, task.request.args, task.request.kwargs))
+        running_call.set(call := read_call(task.name, task.request))
+        active_secrets.set(watch_call(secrets, call))
         if running.claim:
             hold_message.set(running.hold)
             enter_job(running.claim)
@@ -124,6 +125,7 @@ def _leave(task: Any, retval: Any = None, **_: Any) -> None:
     if (running := _find_running(task.request)) is None:
         return
     _running.set(None)
+    running_call.set(None)
     hold_message.set(None)
     # A retry is left if the task caught the exception of retry(), or passed throw=False.
     messages = filter(None, [running.retry, *(deferred_messages.get() or ())])

@@ -6,6 +6,7 @@ from typing import Any
 
 from django.db.models import BooleanField, Func
 
+from django_pgbroker.domain.celery_arguments import REPRS_OK
 from django_pgbroker.domain.credentials import LABEL_PATTERN, NAME_PATTERN, is_credential_name
 from django_pgbroker.domain.job_search import Term
 from django_pgbroker.registry import registry
@@ -26,8 +27,14 @@ _IS_TASK = "stored ? 'task_id' AND 'string' IN (jsonb_typeof(stored -> 'body'), 
 
 #: A Celery task's arguments are JSON text, which PostgreSQL 15 can't parse without risking an error. The envelope
 #: repeats them. A credential that is passed by position can't be found in the text, so such a task loses both parts.
+#: If a repr may hide something, only the reprs are searched, unless they repeat a signature that has one.
 _TASK = """
     CASE WHEN concat(stored ->> 'body', stored ->> 'envelope') ~ {by_position} THEN stored - 'body' - 'envelope'
+    WHEN stored ->> 'envelope' ~ {can_hide} THEN stored - 'body' - CASE
+        WHEN stored ->> 'envelope' ~* {label} THEN 'envelope'
+        WHEN stored ->> 'envelope' LIKE '%%''task'': %%'
+            AND (stored ->> 'body' LIKE '%%argsrepr"%%' OR stored ->> 'body' NOT LIKE '[%%') THEN 'envelope'
+        ELSE '' END
     ELSE stored
         - CASE WHEN stored ->> 'envelope' ~* {label} THEN 'envelope' ELSE '' END
         - 'body'
@@ -72,6 +79,7 @@ class ArgumentsMatch(Func):
             "name": NAME_PATTERN,
             "label": LABEL_PATTERN,
             "in_json": _IN_JSON,
+            "can_hide": rf'^\{{(?!"{REPRS_OK}")',
             "by_position": "|".join(map(re.escape, map(json.dumps, _list_tasks_with_credentials()))) or None,
         }
 
