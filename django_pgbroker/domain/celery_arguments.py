@@ -20,7 +20,7 @@ UNNAMED = "*args"
 #: The envelope leaves out a repr with this text.
 EMPTY_REPRS = {"argsrepr": "()", "kwargsrepr": "{}"}
 
-#: The first key of an envelope if the sender has found that no repr hides anything. The search can't find that out.
+#: The last key of an envelope if the sender has found that no repr hides anything. The search can't find that out.
 REPRS_OK = "reprs_ok"
 
 _JSON = "application/json"

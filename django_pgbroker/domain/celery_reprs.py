@@ -25,7 +25,7 @@ REPR_LENGTH = 1_024
 _MAX_GAP = 40
 _MAX_ZONE_GAP = 160
 
-_WRITTEN_IN_FULL = (str, int, float, bytes, Decimal, UUID, NoneType, EllipsisType)
+_WRITTEN_IN_FULL = (int, str, float, bytes, Decimal, UUID, NoneType, EllipsisType)
 _TIMES = (date, datetime, time)
 _CUT = ", ..."
 
@@ -49,7 +49,8 @@ def is_default_repr(text: object, values: object) -> bool:
         return True
     text, position, gap = str(text), 0, _MAX_GAP
     for token in _list_tokens(values, REPR_LEVELS):
-        whole = _write_token(token)
+        kind = type(token)
+        whole = str(token) if kind is int else _write_token(token)
         if (start := text.find(whole, position, position + gap + len(whole))) >= 0:
             position = start + len(whole)
         elif end := _find_variant(text, token, range(position, min(position + gap, len(text)))):
@@ -57,15 +58,14 @@ def is_default_repr(text: object, values: object) -> bool:
         else:
             # The dots may just have been taken for the inside of a deep value.
             return text.find(_CUT, max(position - len(_CUT), REPR_LENGTH), position + gap) >= 0
-        kind = type(token)
         gap = _MAX_GAP if issubclass(kind, _WRITTEN_IN_FULL) else _MAX_ZONE_GAP if kind in _TIMES else len(text)
     return True
 
 
 def _list_tokens(value: object, levels: int) -> Iterator[object]:
     # Not isinstance(), which would evaluate a lazy object.
-    kind = type(value)
-    if not issubclass(kind, (dict, *_SEQUENCES)):
+    is_dict = issubclass(type(value), dict)
+    if not (is_dict or issubclass(type(value), _SEQUENCES)):
         yield value
     elif isinstance(value, dict) and "__type__" in value:
         yield NotImplemented  # A type that the project has registered with kombu can have any repr.
@@ -73,9 +73,12 @@ def _list_tokens(value: object, levels: int) -> Iterator[object]:
         yield ...
     else:
         for key, each in _list_members(value):
-            if issubclass(kind, dict):
+            if is_dict:
                 yield key
-            yield from (each,) if type(each) in (str, int) else _list_tokens(each, levels - 1)
+            if type(each) is int or type(each) is str:  # This runs for every message, so save a generator.
+                yield each
+            else:
+                yield from _list_tokens(each, levels - 1)
 
 
 def _write_token(token: Any, room: int | None = None) -> str:

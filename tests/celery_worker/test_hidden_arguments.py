@@ -12,9 +12,11 @@ pytestmark = [pytest.mark.slow, pytest.mark.expects_errors("ValueError", "sign_i
 def test_a_credential_is_redacted_in_errors_and_log_lines(site):
     secret = "hunter2-" * 2
     results = [site.send("sign_in", "alice", secret), site.send("sign_in", "alice", kwargs={"password": secret})]
+    results.append(site.send("sign_in", secret[::-1], secret, argsrepr="(hidden)"))
     worker = site.start()
 
-    assert [final_state(each) for each in results] == [JobState.DEAD] * 2
-    assert Execution.objects.filter(error_message__endswith="refused [redacted]").count() == 4
+    assert [final_state(each) for each in results] == [JobState.DEAD] * 3
+    assert Execution.objects.filter(error_message__endswith="refused [redacted]").count() == 6
     assert secret not in f"{list(Execution.objects.values())}{worker.output}"
+    assert secret[::-1] not in worker.output, "a retry keeps the repr"
     assert "signing in with [redacted]" in worker.output

@@ -75,12 +75,12 @@ class TaskMessage(NamedTuple):
         task_id = str(self.task_id).replace("\0", "")
         body_format = dict(zip(_DEFAULT_FORMAT, (self.content_type, self.content_encoding, not is_text), strict=True))
         envelope = {
-            **({REPRS_OK: 1} if is_text and self._hides_nothing() else {}),
             "queue": self.queue,
             **_without(_DEFAULT_FORMAT, body_format),
             # A sender other than Celery may write no reprs, which must not be taken for empty ones.
             "headers": _without(_default_headers(task_id), dict.fromkeys(EMPTY_REPRS) | self.headers),
             "properties": _without(_default_properties(task_id, self.queue), self.properties),
+            **({REPRS_OK: 1} if is_text and self._hides_nothing() else {}),
         }
         text = body if isinstance(body, str) else body.decode()
         return {"task_id": task_id, "body": text, "envelope": _encoder.encode(envelope)}

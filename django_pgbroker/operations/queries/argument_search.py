@@ -30,7 +30,7 @@ _IS_TASK = "stored ? 'task_id' AND 'string' IN (jsonb_typeof(stored -> 'body'), 
 #: If a repr may hide something, only the reprs are searched, unless they repeat a signature that has one.
 _TASK = """
     CASE WHEN concat(stored ->> 'body', stored ->> 'envelope') ~ {by_position} THEN stored - 'body' - 'envelope'
-    WHEN stored ->> 'envelope' ~ {can_hide} THEN stored - 'body' - CASE
+    WHEN stored ->> 'envelope' LIKE '{%%' AND stored ->> 'envelope' NOT LIKE {reprs_ok} THEN stored - 'body' - CASE
         WHEN stored ->> 'envelope' ~* {label} THEN 'envelope'
         WHEN stored ->> 'envelope' LIKE '%%''task'': %%'
             AND (stored ->> 'body' LIKE '%%argsrepr"%%' OR stored ->> 'body' NOT LIKE '[%%') THEN 'envelope'
@@ -79,7 +79,7 @@ class ArgumentsMatch(Func):
             "name": NAME_PATTERN,
             "label": LABEL_PATTERN,
             "in_json": _IN_JSON,
-            "can_hide": rf'^\{{(?!"{REPRS_OK}")',
+            "reprs_ok": f'%"{REPRS_OK}":1}}',
             "by_position": "|".join(map(re.escape, map(json.dumps, _list_tasks_with_credentials()))) or None,
         }
 
