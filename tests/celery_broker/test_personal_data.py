@@ -44,9 +44,9 @@ def tasks(app):
 
 @pytest.fixture
 def export(tmp_path):
-    def export(match=PERSON):
+    def export(match=PERSON, *options):
         path = tmp_path / f"{len(list(tmp_path.iterdir()))}.jsonl"
-        run("pgbroker_export", "--match", match, "--output", str(path))
+        run("pgbroker_export", "--match", match, "--output", str(path), *options)
         return [json.loads(line) for line in path.read_text().splitlines()][:-1]
 
     return export
@@ -85,7 +85,12 @@ def test_only_the_task_of_the_person_is_exported_and_erased(tasks, export, kind)
     other = Job.objects.get()
     CALLS[kind](tasks, 424242, 7)
 
+    is_hidden = kind in {"hidden", "gzip", "bzip2", "yaml"}
     [row] = [each["row"] for each in export() if each["table"] == "job_payload"]
+    if is_hidden:
+        assert "424242" not in str(row)
+        lines = export(PERSON, "--reveal", "--reason", "request")
+        [row] = [each["row"] for each in lines if each["table"] == "job_payload"]
     result = erase("--match", PERSON)
 
     assert 424242 in [call["arguments"].get("user_id") for call in row["calls"]]

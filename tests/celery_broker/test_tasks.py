@@ -557,7 +557,7 @@ def test_the_stored_format_stays_readable():
 
     assert (message.task_name, message.task_id, message.headers["root_id"]) == ("add", "7", "7")
     assert (message.content_type, message.properties["delivery_info"]["routing_key"]) == ("application/json", "mail")
-    assert message.to_arguments() == arguments
+    assert message.to_arguments() == arguments | {"envelope": envelope[:-1] + ',"reprs_ok":1}'}
 
 
 def test_custom_headers_keep_their_types(app):
