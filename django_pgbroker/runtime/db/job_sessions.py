@@ -17,7 +17,6 @@ from psycopg.pq import ExecStatus, TransactionStatus
 
 from django_pgbroker.runtime.db.django_connections import (
     extend_cursors,
-    is_readable,
     roll_back_read_transaction,
     transaction_status,
 )
@@ -32,14 +31,17 @@ type Raw = psycopg.Connection[Any]
 _RESET_SETTINGS = "reset session authorization; reset role; reset all"
 _DROP_OBJECTS = "unlisten *; select pg_advisory_unlock_all(); discard temp; discard sequences"
 
+#: The job's outcome waits for the reset, so a connection whose temporary table is locked is closed instead.
+_LIMIT_WAIT = "set local lock_timeout = '1s'"
+
 #: psycopg would miss the statements that it has prepared.
 _DEALLOCATE_FROM_SQL = (
     "do $$ declare found text; begin for found in select name from pg_prepared_statements where from_sql loop "
     "execute format('deallocate %I', found); end loop; end $$"
 )
 
-#: The job's outcome waits for the reset, so a connection that is slower than this is closed instead.
-_REPLY_SECONDS = 1.0
+#: A reply that is this recent shows as well as another check that the connection is open.
+_JUST_NOW_SECONDS = 0.001
 
 
 class _Session:
@@ -48,6 +50,7 @@ class _Session:
     def __init__(self, wrapper: Any) -> None:
         raw = wrapper.connection
         self.has_settings = self.has_objects = True
+        self.reset_at = 0.0
         #: Only once a thread that jobs share has used the connection.
         self.changes: SettingChanges | None = None
         self._cursors: WeakSet[psycopg.ServerCursor[Any]] = WeakSet()
@@ -55,11 +58,13 @@ class _Session:
         self._reset_settings = _RESET_SETTINGS
         if zone := wrapper.timezone_name:
             self._reset_settings += f"; set time zone {sql.quote(zone)}"
-        if wrapper.pool and (role := wrapper.settings_dict["OPTIONS"].get("assume_role")):
+        if role := wrapper.settings_dict["OPTIONS"].get("assume_role"):
             self._reset_settings += f"; set role {sql.quote(role)}"
         # A backend can set up a session while it logs in. With a pool, Django calls it for each use.
         logins = (wrapper.connect, wrapper.get_new_connection)
-        self.needs_login = not (wrapper.pool or all(each.__module__.startswith("django.") for each in logins))
+        self.needs_login = not (wrapper.pool or all(map(_is_built_in, logins)))
+        self.pooler: Pooler | None = None
+        self._built_in_receivers: list[Any] | None = None
 
     def _note_result(self, cursor: psycopg.Cursor[Any]) -> Any:
         """psycopg calls the row factory for each result, also on cursors that don't come from its cursor factory."""
@@ -73,28 +78,35 @@ class _Session:
     def reset(self, raw: Raw, *, keeps_objects: bool = False) -> None:
         statements = [self._reset_settings]
         if not keeps_objects:
-            statements += [_DROP_OBJECTS, "deallocate all" if raw.prepare_threshold is None else _DEALLOCATE_FROM_SQL]
+            deallocate = "deallocate all" if raw.prepare_threshold is None else _DEALLOCATE_FROM_SQL
+            statements += [_LIMIT_WAIT, _DROP_OBJECTS, deallocate]
             # An unfinished iterator closes its own cursor, and an error there could abort another job's transaction.
             if not self._cursors or all(each.closed for each in self._cursors):
                 statements.append("close all")
-        _run(raw, "; ".join(statements).encode())
+        # Busy threads lose more by each release of the GIL than by the round trip, and this call has only one.
+        # The worker's network timeouts end it if the server vanishes.
+        result = raw.pgconn.exec_("; ".join(statements).encode())
+        if result.status == ExecStatus.FATAL_ERROR:
+            raise psycopg.errors.error_from_result(result)
+        self.reset_at = time.monotonic()
         if self.changes:
             self.changes.current = {}
 
+    def set_up(self, wrapper: Any) -> None:
+        """Repeat what follows a login, unless all of it is built in. The reset has restored that part."""
+        if self._built_in_receivers == connection_created.receivers:
+            return
+        receivers, execute_wrappers = connection_created.receivers.copy(), wrapper.execute_wrappers.copy()
+        with autocommit(wrapper):
+            wrapper.init_connection_state()
+            called = [receiver for receiver, _ in connection_created.send(sender=type(wrapper), connection=wrapper)]
+        wrapper.execute_wrappers[:] = execute_wrappers  # A receiver would add its own again for each job.
+        if all(map(_is_built_in, [type(wrapper), wrapper.init_connection_state, *called])):
+            self._built_in_receivers = receivers
 
-def _run(raw: Raw, statements: bytes) -> None:
-    """psycopg would release the GIL for each result, which costs busy threads more than the round trip."""
-    pgconn = raw.pgconn
-    pgconn.send_query(statements)
-    while True:
-        if not is_readable(raw, _REPLY_SECONDS):
-            raise psycopg.OperationalError("The server didn't reset the session in time.")
-        pgconn.consume_input()
-        if not pgconn.is_busy():
-            break
-    *_, last = iter(pgconn.get_result, None)
-    if last.status == ExecStatus.FATAL_ERROR:
-        raise psycopg.errors.error_from_result(last)
+
+def _is_built_in(code: object) -> bool:
+    return str(getattr(code, "__module__", "")).startswith(("django.", "django_pgbroker."))
 
 
 class _NotingCursor:
@@ -157,7 +169,8 @@ def end_session(wrapper: Any, *, keeps_objects: bool = False) -> None:
 
 
 def _end_used(wrapper: Any, session: _Session, keeps_objects: bool) -> None:
-    raw, pooler = wrapper.connection, read_pooler(wrapper)
+    raw = wrapper.connection
+    pooler = session.pooler = session.pooler or read_pooler(wrapper)
     is_pooled = bool(wrapper.settings_dict["OPTIONS"].get("pool"))
     if pooler is Pooler.TRANSACTION:
         return  # The job had no session of its own, and a reset could reach another client's.
@@ -172,11 +185,7 @@ def _end_used(wrapper: Any, session: _Session, keeps_objects: bool) -> None:
     session.reset(raw, keeps_objects=keeps_objects)
     _forget_schema(wrapper)
     if not is_pooled:  # Otherwise Django does this for the next use.
-        with autocommit(wrapper):
-            execute_wrappers = wrapper.execute_wrappers.copy()
-            wrapper.init_connection_state()
-            connection_created.send(sender=type(wrapper), connection=wrapper)
-            wrapper.execute_wrappers[:] = execute_wrappers  # A receiver would add its own again for each job.
+        session.set_up(wrapper)
     if session.changes:  # What the receivers set is part of a new session.
         session.changes.may_have_changed = False
     session.has_settings, session.has_objects = False, keeps_objects
@@ -196,6 +205,11 @@ def _close_if_obsolete(wrapper: Any) -> None:
 
 def _find_session(wrapper: Any) -> _Session | None:
     return _sessions.get(wrapper.connection) if isinstance(wrapper.connection, psycopg.Connection) else None
+
+
+def has_just_replied(wrapper: Any) -> bool:
+    session = _find_session(wrapper)
+    return session is not None and time.monotonic() - session.reset_at < _JUST_NOW_SECONDS
 
 
 def save_settings(wrapper: Any) -> Settings | None:

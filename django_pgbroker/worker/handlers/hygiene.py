@@ -33,7 +33,7 @@ from django_pgbroker.runtime.db.django_connections import (
     transaction_status,
 )
 from django_pgbroker.runtime.db.interruptions import cancel_statement, finish_interrupted_statement
-from django_pgbroker.runtime.db.job_sessions import end_session, reset_pooled
+from django_pgbroker.runtime.db.job_sessions import end_session, has_just_replied, reset_pooled
 from django_pgbroker.runtime.db.refusals import examine_error
 from django_pgbroker.runtime.django_internals import commit_callbacks
 from django_pgbroker.worker.handlers.shared_threads import SharedThread
@@ -107,6 +107,8 @@ def _close_connections() -> None:
 def _is_dead(wrapper: BaseDatabaseWrapper) -> bool:
     """Return whether a connection is broken. Only connections to other databases than PostgreSQL are pinged."""
     try:
+        if has_just_replied(wrapper):
+            return False
         return not wrapper.is_usable() if transaction_status(wrapper) is None else is_readable(wrapper.connection)
     except Exception:
         return True
@@ -169,8 +171,8 @@ class _CleanupThread(ThreadPoolExecutor):
 
 
 def _call_and_clean_up(jobs: SharedThread[ref[_Run]], run: ref[_Run], function: Callable[[], Any]) -> Any:
-    drop_dead_connections()
     jobs.switch_to(run)
+    drop_dead_connections()
     try:
         with jobs.keeping_settings(run):
             value = function()

@@ -129,8 +129,8 @@ class _SyncThread:
                 self.call = None
 
     def _call(self, call: _Call) -> Any:
-        drop_dead_connections()
         self._jobs.switch_to(call.token)
+        drop_dead_connections()
         process_id = os.getpid()
         try:
             try:
