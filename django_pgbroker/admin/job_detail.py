@@ -19,6 +19,7 @@ from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, ENQUEUE_JOB, REVEAL_JOB
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.payload import FILE_KEY
+from django_pgbroker.domain.validation import remove_result_key
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job
 from django_pgbroker.presenters.values import Section
 from django_pgbroker.runtime.encryption import redact_arguments
@@ -127,9 +128,9 @@ class JobDetailAdmin(ActionAdmin):
         self, request: HttpRequest, object_id: str, form_url: str = "", extra_context: dict[str, Any] | None = None
     ) -> HttpResponse:
         """Redirect to the job's current page if it has been archived or redriven."""
-        if is_id(object_id) and self.has_view_permission(request):
-            url = self.find_page_url(request, int(object_id))
-            if url and url != self.page_url(int(object_id)):
+        if is_id(job_id := remove_result_key(object_id)) and self.has_view_permission(request):
+            url = self.find_page_url(request, int(job_id))
+            if url and (url != self.page_url(int(job_id)) or job_id != object_id):
                 return HttpResponseRedirect(url)
         return super().change_view(request, object_id, form_url, extra_context)
 

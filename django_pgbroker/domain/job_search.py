@@ -7,6 +7,7 @@ from typing import NamedTuple
 from uuid import UUID
 
 from django_pgbroker.domain.credentials import is_credential_name
+from django_pgbroker.domain.validation import remove_result_key
 
 _TERM = re.compile(
     r"""
@@ -38,7 +39,7 @@ class Term(NamedTuple):
 
     @property
     def job_id(self) -> int | None:
-        match = re.fullmatch(r"(?i:id:\s*)?#?([0-9]{1,18})", self.source)
+        match = re.fullmatch(r"(?i:id:\s*)?#?([0-9]{1,18})", remove_result_key(self.source))
         return int(match[1]) if match else None
 
     @property

@@ -4,6 +4,7 @@ Each ``read_*()`` function returns the normalized value. Unless stated otherwise
 invalid one, with ``name`` in the message.
 """
 
+import re
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 from typing import Any, NamedTuple
@@ -158,6 +159,11 @@ def split_result_id(text: str) -> tuple[int | None, str | None]:
     """Return the job's ID and the random key in the ID of a Django task, such as ``42-9f86d081884c7d65...``."""
     number, hyphen, key = text.partition("-")
     return parse_id(number), key if hyphen else None
+
+
+def remove_result_key(text: str) -> str:
+    """Return the job's ID if an operator has entered the ID of a Django task, and any other text as it is."""
+    return re.sub(r"(?<=[0-9])-[0-9a-f]{32}$", "", text)
 
 
 def read_handle_id(kind: str, value: Any) -> int:

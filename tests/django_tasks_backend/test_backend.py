@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import django
 import pytest
 from asgiref.sync import async_to_sync
+from django.core.management import call_command
 from django.db import connection, transaction
 from django.dispatch import Signal
 from django.urls import reverse
@@ -65,9 +66,19 @@ def test_async_api(add):
 def test_the_admin_shows_arguments_by_name(add, admin_client):
     result = add.enqueue(4711)
 
-    page = admin_client.get(reverse("admin:django_pgbroker_job_change", args=[job_of(result).pk]))
+    page = admin_client.get(reverse("admin:django_pgbroker_job_change", args=[result.id]), follow=True)
 
     assert "&quot;a&quot;: 4711" in page.text
+
+
+def test_an_operator_finds_a_task_by_its_id(add, admin_client, capsys):
+    result, _ = add.enqueue(4711), add.enqueue(4712)
+
+    page = admin_client.get(reverse("admin:django_pgbroker_job_changelist"), {"q": result.id}, follow=True)
+    call_command("pgbroker_jobs", "show", result.id)
+
+    for text in (page.text, capsys.readouterr().out):
+        assert ("4711" in text, "4712" in text) == (True, False)
 
 
 def test_rollback(add):

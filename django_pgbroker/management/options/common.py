@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 from django.core.management.base import CommandParser, OutputWrapper
 
 from django_pgbroker.domain.errors import InvalidOption
-from django_pgbroker.domain.validation import MAX_DELAY, MAX_ID, read_fingerprint, write_fingerprint
+from django_pgbroker.domain.validation import MAX_DELAY, MAX_ID, read_fingerprint, remove_result_key, write_fingerprint
 from django_pgbroker.operations.pages import MAX_ROWS, Page
 from django_pgbroker.operations.queries.lookups import read_clock
 
@@ -70,8 +70,9 @@ def write_next_page_hint(err: OutputWrapper, page: Page) -> None:
 
 def parse_id(text: str) -> int:
     """Parse an option that is an ID."""
-    if text.isascii() and text.isdigit() and 0 < int(text[:20]) <= MAX_ID:
-        return int(text)
+    number = remove_result_key(text)
+    if number.isascii() and number.isdigit() and 0 < int(number[:20]) <= MAX_ID:
+        return int(number)
     raise ArgumentTypeError(f"{text!r} is not a valid ID. Use a positive integer.")
 
 
