@@ -3,6 +3,8 @@
 A listed test must fail. Don't list one for any other reason: repair the package instead.
 """
 
+ROLE_TEST = "worker_processes/test_at_most_once.py::test_a_handlers_session_does_not_keep_jobs_from_starting"
+
 DIFFERENCES = {
     "0.4.0": {
         "A worker took two connections more than it needs, and its budget counted them.": [
@@ -24,6 +26,52 @@ DIFFERENCES = {
         ],
         "A failed task was logged as a warning, so handlers for errors missed it.": [
             "django_tasks_backend/test_error_mail.py::test_failed_tasks_send_no_email_each_if_alerts_report_them[alerts0-0]",
+        ],
+    },
+    "0.6.0": {
+        "A job got the session of an earlier job. The middleware that reset it is removed.": [
+            "celery_broker/test_sessions.py::test_a_persistent_connection_keeps_its_session",
+            "database_configurations/test_configurations.py::test_a_stage_that_only_postgresql_rejects_is_escaped",
+            "database_configurations/test_sessions.py::test_atomic_job_gets_idle_in_transaction_timeout[5min-5min]",
+            "testing/test_transactions.py::test_settings_do_not_leak[middleware1-TestCase]",
+            "testing/test_transactions.py::test_settings_do_not_leak[middleware1-TransactionTestCase]",
+            "worker/test_middleware.py::test_connection_hygiene_middleware_resets_session_settings",
+            "worker/test_session_limits.py::test_previous_session_value_is_restored",
+            f"{ROLE_TEST}[settings0-set role pg_monitor]",
+            f"{ROLE_TEST}[settings1-set session authorization pg_monitor]",
+            f"{ROLE_TEST}[settings3-set role pg_monitor]",
+        ],
+        "The ID of a Django task could be guessed.": [
+            "django_tasks_backend/test_backend.py::test_a_cancelled_task_has_failed",
+            "django_tasks_backend/test_backend.py::test_a_stored_result_equals_the_enqueued_one",
+            "django_tasks_backend/test_backend.py::test_enqueueing_takes_one_statement",
+            "django_tasks_backend/test_backend.py::test_only_a_subclass_can_have_options_of_its_own",
+            "django_tasks_backend/test_backend.py::test_options_on_the_task_override_the_settings",
+            "django_tasks_backend/test_backend.py::test_overriding_the_setting",
+            "django_tasks_backend/test_backend.py::test_routes_override_the_declared_queue_but_not_using",
+            "django_tasks_backend/test_backend.py::test_the_admin_shows_arguments_by_name",
+            "django_tasks_backend/test_discovery.py::test_a_worker_and_its_children_run_only_the_discovered_tasks",
+            "django_tasks_backend/test_keep.py::test_only_failures_leave_rows_and_results",
+            "django_tasks_backend/test_running.py::test_a_duplicate_of_a_deleted_success_is_successful",
+            "django_tasks_backend/test_running.py::test_a_task_can_be_enqueued_as_a_job",
+            "django_tasks_backend/test_running.py::test_task_uses_the_default_retry_policy",
+        ],
+        "A query that stated no tenant could get that of an earlier transaction.": [
+            "tenant_context/test_database_setting.py::test_the_projects_queries_stay_as_they_are",
+        ],
+        "A job's log had the records of all loggers, without the project's masking.": [
+            "admin/test_log_hint.py::test_the_hint_is_shown_until_the_level_is_set[20-all-False]",
+            "worker/test_job_logs.py::test_each_failed_attempt_keeps_its_own_records_without_secrets",
+            "worker/test_job_logs.py::test_jobs_finish_while_logs_cannot_be_saved",
+            "worker/test_job_logs.py::test_the_setting_chooses_the_attempts[all-kept1]",
+            "worker/test_job_logs.py::test_the_setting_chooses_the_attempts[failed_or_long-kept0]",
+        ],
+        "A rollback left a task's lock behind, and a check only warned of it.": [
+            "celery_broker/test_checks.py::test_once_locks_need_a_chosen_timeout",
+            "celery_broker/test_checks.py::test_singleton_locks_need_an_expiry_and_their_own_url",
+        ],
+        "A move took queues that the project doesn't name.": [
+            "celery_broker/test_moving.py::test_redis_queues_are_found_but_those_of_others_stay",
         ],
     },
 }
