@@ -377,6 +377,32 @@ def test_an_async_job_keeps_a_committed_setting_without_autocommit(configure, de
     assert [each.result() for each in handles] == [["acme"], ['"$user", public']]
 
 
+def test_a_receiver_that_a_job_connects_runs_for_the_next_job(run):
+    def set_up(connection, **_):
+        connection.cursor().execute("set work_mem = '9MB'")
+
+    def connect():
+        connection_created.connect(set_up)
+        query("select 1")
+
+    *_, after = run(lambda: query("select 1"), lambda: query("select 1"), connect, lambda: query("show work_mem"))
+    connection_created.disconnect(set_up)
+    assert after.result() == ["9MB"]
+
+
+def test_a_backend_sets_up_the_session_of_each_job(configure, run, monkeypatch):
+    initialize = base.DatabaseWrapper.init_connection_state
+
+    def init_connection_state(self):
+        initialize(self)
+        self.connection.execute("set work_mem = '9MB'")
+
+    monkeypatch.setattr(base.DatabaseWrapper, "init_connection_state", init_connection_state)
+    configure("other")
+    results = run(*[lambda: query("select current_setting('work_mem'), pg_backend_pid()", "other")] * 3)
+    assert [each.result() for each in results] == [["9MB", results[0].result()[1]]] * 3
+
+
 def test_a_receiver_adds_its_execute_wrapper_once(run):
     def wrap(connection, **_):
         connection.execute_wrappers.append(lambda execute, *args: execute(*args))
