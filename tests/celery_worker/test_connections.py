@@ -31,6 +31,20 @@ def test_the_connection_of_a_child(site, worker, options):
         assert [site.call("use_session") for _ in range(2)] == ["15000"] * 2
 
 
+@pytest.mark.parametrize(
+    ("pool", "options", "celery"),
+    [
+        ("prefork", {}, {"CELERY_DB_REUSE_MAX": 100}),
+        ("threads", {"pool": {"min_size": 1, "max_size": 3}}, {}),
+    ],
+    ids=["reused", "pool"],
+)
+def test_a_connection_that_celery_leaves_open_is_reset(site, pool, options, celery):
+    site.start(f"-c 1 -P {pool}", database={**database_of_this_run(), "OPTIONS": options}, **celery)
+    paths = [site.call("change_schema", is_async) for is_async in [False] * 4 + [True] * 2]
+    assert set(paths) == {'"$user", public'}
+
+
 def test_a_task_sends_its_successors_after_a_soft_limit_interrupts_a_query(site, app):
     site.start()
     site.send("query", "select pg_sleep(600)", "delayed", soft_time_limit=1)

@@ -31,11 +31,17 @@ from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.redaction import active_secrets
 from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.runtime.db.job_sessions import own_sessions
 from django_pgbroker.runtime.db.refusals import apply_to_every_job_type, examine_task_error
 from django_pgbroker.runtime.hidden_arguments import find_secrets
 from django_pgbroker.runtime.redaction import redact_log_records
 from django_pgbroker.runtime.running_job import enter_job, running_claim
 from django_pgbroker.tenancy import active_scope
+from django_pgbroker.worker.handlers.hygiene import (
+    check_pooled_connections,
+    clean_up_after_asyncio_run,
+    clean_up_connections,
+)
 
 #: The message property with the job's claim and options. Its values are plain, in case a project serializes a request.
 JOB_PROPERTY = "pgbroker_job"
@@ -114,6 +120,10 @@ def _enter(task: Any, **_: Any) -> None:
         if running.claim:
             hold_message.set(running.hold)
             enter_job(running.claim)
+            # Celery closes this thread's connections, but not those in a pool, or in the thread of sync_to_async().
+            own_sessions()
+            check_pooled_connections()
+            clean_up_after_asyncio_run()
 
 
 def _find_running(request: Any) -> _RunningTask | None:
@@ -143,6 +153,7 @@ def _leave(task: Any, retval: Any = None, **_: Any) -> None:
         if running.claim:
             running_claim.set(None)
             active_scope.set(running.outer_scope)
+            clean_up_connections()
 
 
 def _report_failure(sender: Any, exception: BaseException, einfo: Any = None, **_: Any) -> None:

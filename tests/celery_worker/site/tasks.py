@@ -1,5 +1,6 @@
 """Tasks and signal receivers that append what they see to the file ``records`` in ``CELERY_FOLDER``."""
 
+import asyncio
 import logging
 import logging.config
 import os
@@ -10,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import billiard
+from asgiref.sync import sync_to_async
 from celery import Task, bootsteps, signals
 from celery.exceptions import Ignore, Reject, SoftTimeLimitExceeded
 from celery.worker import state as worker_state
@@ -446,3 +448,13 @@ if getattr(settings, "CELERY_DISABLES_LOGGERS", False):
     def configure_logging(**kwargs):
         handlers, root = {"console": {"class": "logging.StreamHandler"}}, {"level": "INFO", "handlers": ["console"]}
         logging.config.dictConfig({"version": 1, "handlers": handlers, "root": root, "loggers": {"celery": {}}})
+
+
+@app.task(name="change_schema")
+def change_schema(is_async):
+    def change():
+        with connection.cursor() as cursor:
+            cursor.execute("select current_setting('search_path'), set_config('search_path', 'acme', false)")
+            return cursor.fetchone()[0]
+
+    return asyncio.run(sync_to_async(change)()) if is_async else change()
