@@ -286,6 +286,9 @@ def test_jobs_that_take_turns_keep_their_own_settings(configure, declare, run_un
     [
         ("/* tenant */ set search_path to acme", None),
         ("select set_config('work_mem', '7MB', true), set_config(%s, %s, false)", ["shop.name", "it's; 100%"]),
+        ("select 1; -- The tenant's schema\nset search_path to acme", None),
+        ("select use_tenant('acme')", None),
+        ("call enter_tenant('acme')", None),
         ("set session characteristics as transaction read only", None),
         ("set session_replication_role = replica; set seed = 0.5; set role pg_monitor", None),
         ("set time zone 'Asia/Tokyo'; set session authorization pg_monitor", None),
@@ -293,10 +296,14 @@ def test_jobs_that_take_turns_keep_their_own_settings(configure, declare, run_un
     ],
 )
 def test_an_async_job_keeps_any_setting(
-    configure, declare, run_until_empty, *, settings, change, params, binds_on_server
+    configure, declare, run_until_empty, *, request, settings, change, params, binds_on_server
 ):
     settings.PGBROKER = {**QUICK, "ASYNC_DATABASE_THREADS": 1}
     configure("other", OPTIONS={"server_side_binding": binds_on_server})
+    body = "(name text) language sql as 'select set_config(''search_path'', name, false)'"
+    query(f"create or replace procedure enter_tenant{body}")
+    query(f"create or replace function use_tenant{body.replace(')', ') returns text', 1)}")
+    request.addfinalizer(partial(query, "drop routine use_tenant, enter_tenant"))
     names = "search_path shop.name default_transaction_read_only session_replication_role TimeZone work_mem"
     columns = ", ".join(f"coalesce(current_setting('{name}', true), '')" for name in names.split())
     read = sync_to_async(partial(query, f"select session_user, current_user, {columns}", "other"))

@@ -7,15 +7,22 @@ from typing import Any
 import psycopg
 from psycopg import sql
 
+from django_pgbroker.cursor_wrappers import COMMENTS
 from django_pgbroker.runtime.db.local_settings import last_query
 from django_pgbroker.store.gateway import run_directly
 
 #: ``None`` stands for a setting's default.
 type Settings = dict[str, str | None]
 
-#: Asking takes a millisecond, so it only follows a query like this. A false match costs nothing else.
-_MAY_SET = re.compile(rb"\b(?:re)?set\b(?!\s+local\b)", re.IGNORECASE)
-_SETTING_TAGS = ("SET", "RESET", "DO")
+#: Asking takes a millisecond, so it only follows a statement that sets something or calls a routine, other than on the
+#: rows of a model. A false match costs nothing else.
+_MAY_SET = re.compile(
+    (
+        rf";{COMMENTS}(?:(?:re)?set\b(?!\s+local\b)|do\b|call\b"
+        r'|select\s+(?:\*\s+from\s+)?[\w."]+\s*\((?![^;]*\sfrom\s+"))'
+    ).encode(),
+    re.DOTALL,
+)
 
 #: PostgreSQL can't list custom settings, so every dotted word of such a query is tried.
 _DOTTED = re.compile(rb"[A-Za-z_]\w{0,62}(?:\.[A-Za-z_]\w{0,62})+")
@@ -47,9 +54,8 @@ class SettingChanges:
         """Call this for each result."""
         if not (sent := last_query(cursor)):
             return
-        if b"set_config" in sent.query.lower() or (
-            cursor.statusmessage in _SETTING_TAGS and _MAY_SET.search(sent.query)
-        ):
+        query = sent.query.lower()
+        if b"set_config" in query or _MAY_SET.search(b";" + query):
             if not self.may_have_changed:
                 self.may_have_changed, self._words = True, set()
             text = b" ".join([sent.query, *filter(None, sent.params or ())]).replace(b'"', b"")
