@@ -15,6 +15,7 @@ from django_pgbroker.admin.display import NOTHING, is_id, relative_time
 from django_pgbroker.admin.failures.error_names import name_errors, parse_fingerprint
 from django_pgbroker.admin.filters import ActionFilter, ActorFilter, SourceFilter
 from django_pgbroker.admin.pagination import KeysetChangeList
+from django_pgbroker.domain.validation import remove_result_key
 from django_pgbroker.models import AuditEntry, ErrorGroup
 from django_pgbroker.presenters.text import job_label, pretty_json, run_group_label, source_label
 from django_pgbroker.presenters.values import Link, Section, Table
@@ -69,7 +70,7 @@ class AuditEntryAdmin(ReadOnlyAdmin):
         """Find the entries for a job ID, using the index on targets."""
         from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
 
-        term = search_term.strip().removeprefix("#")
+        term = remove_result_key(search_term.strip().removeprefix("#"))
         if not term:
             return queryset, False
         if not is_id(term):

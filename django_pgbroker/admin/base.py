@@ -24,6 +24,7 @@ from django_pgbroker.admin.navigation import NAVIGATION_MEDIA, related_pages, th
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.admin.sites import extend_site
 from django_pgbroker.admin.themes import is_theme_replaced
+from django_pgbroker.domain.validation import remove_result_key
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.presenters.text import Text
 from django_pgbroker.presenters.values import Section
@@ -141,7 +142,7 @@ class ReadOnlyAdmin(_ModelAdmin):
 
     def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
         """Find rows by exact ID. Django's ``=id`` would compare text and scan the whole table."""
-        term = search_term.strip().removeprefix("#")
+        term = remove_result_key(search_term.strip().removeprefix("#"))
         if not term:
             return queryset, False
         if not is_id(term):

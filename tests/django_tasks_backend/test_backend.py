@@ -15,7 +15,17 @@ from django.dispatch import Signal
 from django.urls import reverse
 from django.utils import timezone
 
-from django_pgbroker import ConfigurationError, Debounce, InvalidPayload, JobFailed, JobHandle, JobState, enqueue, job
+from django_pgbroker import (
+    ConfigurationError,
+    Debounce,
+    InvalidPayload,
+    JobFailed,
+    JobHandle,
+    JobState,
+    enqueue,
+    job,
+    redrive_jobs,
+)
 from django_pgbroker.apps import default_worker_queues
 from django_pgbroker.backend import PgBrokerBackend
 from django_pgbroker.backend.framework import InvalidTask
@@ -79,6 +89,20 @@ def test_an_operator_finds_a_task_by_its_id(add, admin_client, capsys):
 
     for text in (page.text, capsys.readouterr().out):
         assert ("4711" in text, "4712" in text) == (True, False)
+
+
+def test_a_task_is_run_and_audited_by_its_id(add, broker_database, admin_client, capsys):
+    result = add.enqueue(1)
+    JobHandle(result.id).cancel(actor="an-operator")
+    redrive_jobs([JobHandle(result.id).id], actor="test")
+
+    call_command("pgbroker_run", result.id)
+    call_command("pgbroker_audit", "--job", result.id)
+    page = admin_client.get(reverse("admin:django_pgbroker_auditentry_changelist"), {"q": result.id})
+
+    assert add.get_result(result.id).status == "SUCCESSFUL"
+    assert "an-operator" in capsys.readouterr().out
+    assert "an-operator" in page.text
 
 
 def test_rollback(add):

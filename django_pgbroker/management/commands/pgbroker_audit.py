@@ -9,6 +9,7 @@ from django_pgbroker.management.options.common import (
     TIME_HELP,
     add_paging_options,
     parse_fingerprint,
+    parse_id,
     parse_time_or_duration,
     resolve_past_time,
     write_next_page_hint,
@@ -46,7 +47,7 @@ manage.py pgbroker_audit --queue mail --until 2026-11-30T08:00+01:00
             metavar="WHEN",
             help="Show entries up to this time. Same format as --since.",
         )
-        parser.add_argument("--job", type=int, metavar="ID", help="Show actions on this job.")
+        parser.add_argument("--job", type=parse_id, metavar="ID", help="Show actions on this job.")
         parser.add_argument("--queue", metavar="NAME", help="Show actions on this queue.")
         text = "Show actions on this error or its dead letters."
         parser.add_argument("--error", type=parse_fingerprint, metavar="FINGERPRINT", help=text)

@@ -13,6 +13,7 @@ from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.text import make_lines_printable, make_printable
 from django_pgbroker.management.base import DatabaseCommand, add_database_option
+from django_pgbroker.management.options.common import parse_id
 from django_pgbroker.runtime.db.connections import describe_error
 from django_pgbroker.service.checks import check_database
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
@@ -30,7 +31,7 @@ class Command(DatabaseCommand):
     )
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        parser.add_argument("job_id", type=int, metavar="JOB_ID", help="The job ID.")
+        parser.add_argument("job_id", type=parse_id, metavar="JOB_ID", help="The job ID.")
         parser.add_argument("--now", action="store_true", help="Run a scheduled job before it is due.")
         add_database_option(parser)
 
