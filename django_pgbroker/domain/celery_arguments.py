@@ -20,7 +20,10 @@ UNNAMED = "*args"
 #: The envelope leaves out a repr with this text.
 EMPTY_REPRS = {"argsrepr": "()", "kwargsrepr": "{}"}
 
-#: The last key of an envelope if the sender has found that no repr hides anything. The search can't find that out.
+#: The key of an envelope that names the reprs that the caller has written. The others are Celery's, and hide nothing.
+OWN_REPRS = "own_reprs"
+
+#: The last key of an envelope instead, if neither the call nor a later step has such a repr. The search looks for it.
 REPRS_OK = "reprs_ok"
 
 _JSON = "application/json"
@@ -64,7 +67,10 @@ class Body(NamedTuple):
 
 
 class Call(NamedTuple):
-    """A call of a task. ``offset`` counts the arguments that Celery will put before ``args``, if that is known."""
+    """A call of a task. ``offset`` counts the arguments that Celery will put before ``args``, if that is known.
+
+    It only has the reprs that its caller has written.
+    """
 
     task: str
     args: Sequence[Any]
@@ -115,9 +121,9 @@ def decode_body(envelope: Mapping[str, Any], body: Any) -> Body:
     raise InvalidPayload("body", "The message isn't a task of Celery's protocol 2.")
 
 
-def list_calls(task: str, body: Body, headers: Mapping[str, Any] | None = None) -> Iterator[Call]:
+def list_calls(task: str, body: Body, own_reprs: Mapping[str, Any] | None = None) -> Iterator[Call]:
     """Yield the task's own call, and then every call that it carries: later steps, callbacks and chunks."""
-    own = Call(task, body.args, body.kwargs, 0, **_pick_reprs({} if headers is None else {**EMPTY_REPRS, **headers}))
+    own = Call(task, body.args, body.kwargs, 0, **_pick_reprs(own_reprs))
     yield from _expand(own, 1 if task == "celery.chord_unlock" else None, {})
     yield from _find_signatures(body.embedded, 1, {})
 

@@ -12,7 +12,7 @@ from functools import cached_property
 from typing import Any, Self
 
 from django_pgbroker.domain.celery_arguments import EMPTY_REPRS, decode_body, load_json
-from django_pgbroker.domain.celery_reprs import REPR_LEVELS, is_default_repr, quote_like_celery
+from django_pgbroker.domain.celery_reprs import REPR_LEVELS, find_own_reprs, quote_like_celery
 from django_pgbroker.domain.errors import InvalidPayload
 
 UNKNOWN = "…"
@@ -83,10 +83,8 @@ class StoredTask:
     def _shown_values(self) -> tuple[Any, Any]:
         """The positional and the keyword arguments, each only if it has the default repr."""
         args, kwargs, _ = self._parts
-        return (
-            args if is_default_repr(self._reprs["argsrepr"], args) else None,
-            kwargs if is_default_repr(self._reprs["kwargsrepr"], kwargs) else None,
-        )
+        own = find_own_reprs(self.envelope, args, kwargs)
+        return None if "argsrepr" in own else args, None if "kwargsrepr" in own else kwargs
 
 
 def _decode(text: object) -> Any:

@@ -25,7 +25,7 @@ from django_pgbroker.domain.celery_arguments import (
     read_reprs,
 )
 from django_pgbroker.domain.celery_calls import write_default_repr
-from django_pgbroker.domain.celery_reprs import REPR_LENGTH, find_masked, is_default_repr
+from django_pgbroker.domain.celery_reprs import REPR_LENGTH, find_masked, find_own_reprs
 from django_pgbroker.domain.credentials import (
     Path,
     find_credentials,
@@ -87,10 +87,13 @@ class TaskCredentials:
             return decode_body(self._envelope, self._stored.get("body"))
         return None
 
+    def _find_own_reprs(self, body: Body) -> dict[str, Any]:
+        return find_own_reprs(self._envelope, body.args, body.kwargs)
+
     def find(self) -> Iterator[tuple[Path, Any]]:
         """The path of a later step's credential starts with the name of its task."""
         body = self._decode()
-        own, *later = list_calls(self._task, body, self._headers) if body else [read_reprs(self._headers)]
+        own, *later = list_calls(self._task, body, self._find_own_reprs(body)) if body else [read_reprs(self._headers)]
         yield from find_in_call(own, self._find_parameters)
         for call in later:
             yield from (((call.task, *path), value) for path, value in find_in_call(call, self._find_parameters))
@@ -109,18 +112,18 @@ class TaskCredentials:
                 changed["body"] = REDACTED
         elif (hidden := self._hide_body(secrets)) != list(body):
             changed["body"] = REDACTED if self._envelope.get("is_base64") else _write_json(hidden)
+            own = self._find_own_reprs(body)
             for name, old, new in zip(EMPTY_REPRS, body, hidden, strict=False):
                 if isinstance(text := headers.get(name), str) and old != new:
-                    is_default = is_default_repr(text, old)
-                    headers = headers | {name: write_default_repr(new) if is_default else _hide_text(text, secrets)}
+                    headers = headers | {name: _hide_text(text, secrets) if name in own else write_default_repr(new)}
         if headers != self._headers:
-            changed["envelope"] = _write_json(self._envelope | {"headers": headers})
+            changed["envelope"] = _write_json(replace_headers(self._envelope, headers))
         return {**self._stored, **changed} if changed else self._stored
 
     def _hide_body(self, secrets: Secrets) -> list[Any]:
         body = self._decode()
         assert body is not None
-        calls = list(list_calls(self._task, body, self._headers))
+        calls = list(list_calls(self._task, body, self._find_own_reprs(body)))
         for call in calls:
             for path, _ in list(find_masked(call)):
                 values: Any = call.args if isinstance(path[0], int) else call.kwargs
@@ -132,6 +135,15 @@ class TaskCredentials:
                 # The call of each item has a list of its own.
                 items[:] = [REDACTED if secrets.redact(str(each)) != str(each) else each for each in items]
         return list(hide_credentials(list(body)))
+
+
+def replace_headers(envelope: Mapping[str, Any], headers: Mapping[str, Any]) -> dict[str, Any]:
+    """Also replace the copies of the caller's reprs, which Celery puts among the properties."""
+    replaced = {**envelope, "headers": headers}
+    if isinstance(properties := envelope.get("properties"), dict):
+        copied = (name for name in EMPTY_REPRS if properties.get(name) is not None)
+        replaced["properties"] = properties | {name: headers.get(name, EMPTY_REPRS[name]) for name in copied}
+    return replaced
 
 
 def hide_reprs(task: str, headers: Mapping[str, Any], find_parameters: FindParameters) -> dict[str, str]:

@@ -1,11 +1,11 @@
 """Decide which arguments of a Celery task its caller hides with ``argsrepr`` or ``kwargsrepr``.
 
-Celery fills in both by default, and leaves out the end of a long value and the inside of a deep one. Such a repr hides
-nothing. Any other repr hides each value that it doesn't show.
+A repr that the caller has written hides each value that it doesn't show. Celery's default repr hides nothing. The
+sender records which is which. Only for a message without that mark, the text has to tell.
 """
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import suppress
 from datetime import date, datetime, time
 from decimal import Decimal
@@ -13,7 +13,7 @@ from types import EllipsisType, NoneType
 from typing import Any
 from uuid import UUID
 
-from django_pgbroker.domain.celery_arguments import Call
+from django_pgbroker.domain.celery_arguments import EMPTY_REPRS, OWN_REPRS, REPRS_OK, Call
 from django_pgbroker.domain.credentials import Path
 from django_pgbroker.domain.payload import MAX_DEPTH
 
@@ -38,19 +38,52 @@ _UNSTABLE = re.compile(r"(?:, tzinfo=| at 0x).*", re.DOTALL)
 def find_masked(call: Call) -> Iterator[tuple[Path, Any]]:
     """Yield the path and value of each part of the arguments that a repr hides. A path starts with an index or name."""
     for text, values in ((call.argsrepr, call.args), (call.kwargsrepr, call.kwargs)):
-        if not is_default_repr(text, values):
+        if text is not None:
             for key, value in _list_members(values):
                 yield from _find_missing(str(text), (key,), value)
 
 
+def write_mark(own: Iterable[str], body: str | None) -> dict[str, Any]:
+    """Return the end of an envelope, given the names of the caller's reprs, and the body if it is plain JSON."""
+    names = sorted(own)
+    return {OWN_REPRS: names} if names or body is None or 'argsrepr"' in body else {REPRS_OK: 1}
+
+
+def read_mark(envelope: Mapping[str, Any]) -> list[str] | None:
+    """Return the names of the caller's reprs, if the sender has recorded them."""
+    return own if isinstance(own := envelope.get(OWN_REPRS), list) else [] if envelope.get(REPRS_OK) else None
+
+
+def find_own_reprs(envelope: Mapping[str, Any], args: object, kwargs: object) -> dict[str, Any]:
+    """Return the reprs of a stored message that its caller has written, by name."""
+    headers, properties = (
+        part if isinstance(part := envelope.get(name), dict) else {} for name in ("headers", "properties")
+    )
+    reprs, own = EMPTY_REPRS | headers, read_mark(envelope)
+    return pick_own_reprs(reprs, guess_own_reprs(reprs, properties, args, kwargs) if own is None else own)
+
+
+def pick_own_reprs(reprs: Mapping[str, Any], own: Container[str]) -> dict[str, Any]:
+    return {name: reprs[name] for name in EMPTY_REPRS if name in own and reprs.get(name) is not None}
+
+
+def guess_own_reprs(reprs: Mapping[str, Any], properties: Mapping[str, Any], args: object, kwargs: object) -> list[str]:
+    """For a message without a mark. Celery repeats a call's options as properties, but RabbitMQ drops them."""
+    return [
+        name
+        for name, values in zip(EMPTY_REPRS, (args, kwargs), strict=True)
+        if properties.get(name) is not None or not is_default_repr(reprs.get(name), values)
+    ]
+
+
 def is_default_repr(text: object, values: object) -> bool:
-    """Return whether a repr has every key and value in order, up to where Celery cuts it."""
+    """Guess whether a repr has every key and value in order, up to where Celery cuts it."""
     if text is None:
         return True
     text, position, gap = str(text), 0, _MAX_GAP
     for token in _list_tokens(values, REPR_LEVELS):
         kind = type(token)
-        whole = str(token) if kind is int else _write_token(token)
+        whole = _write_token(token)
         if (start := text.find(whole, position, position + gap + len(whole))) >= 0:
             position = start + len(whole)
         elif end := _find_variant(text, token, range(position, min(position + gap, len(text)))):
@@ -75,10 +108,7 @@ def _list_tokens(value: object, levels: int) -> Iterator[object]:
         for key, each in _list_members(value):
             if is_dict:
                 yield key
-            if type(each) is int or type(each) is str:  # This runs for every message, so save a generator.
-                yield each
-            else:
-                yield from _list_tokens(each, levels - 1)
+            yield from _list_tokens(each, levels - 1)
 
 
 def _write_token(token: Any, room: int | None = None) -> str:

@@ -18,6 +18,7 @@ from django_pgbroker.domain.typed.serialization import split_types
 from django_pgbroker.lazy import lazy_function
 
 _read_task = lazy_function("django_pgbroker.domain.celery_credentials.TaskCredentials")
+_edit_task = lazy_function("django_pgbroker.domain.celery_edits.edit_task")
 _list_parameters = lazy_function("django_pgbroker.runtime.celery_tasks.find_parameters")
 
 
@@ -60,12 +61,21 @@ def keep_hidden(given: Mapping[str, Any], former: Any, declared: Collection[str]
         for name, value in given.items()
         if name in old and shown[name] != old[name] and (is_redacted(value) or value == shown[name])
     }
-    if _is_task(former) and "body" in kept and given.get("envelope") not in (shown.get("envelope"), REDACTED):
+    if _is_task(former):
         # The envelope has the reprs and the task's name, so another one could show the body.
-        raise InvalidPayload("arguments.envelope", "To change the envelope, also enter the body's hidden values.")
+        is_same_envelope = given.get("envelope") in (shown.get("envelope"), REDACTED)
+        if not is_same_envelope and ("body" in kept or _has_placeholder(given.get("body"), old.get("body"))):
+            raise InvalidPayload("arguments.envelope", "To change the envelope, also enter the body's hidden values.")
+        if "body" not in kept and not list_sensitive(former, declared):
+            edited = _edit_task(given, old, shown, find_parameters)
+            given, kept = {**given, **edited}, kept - edited.keys()
     names = {*list_sensitive(former, declared), *kept}
     given = keep_secrets({**given, **dict.fromkeys(kept, REDACTED)}, former, names)
     return dict(keep_credentials(dict(given), old))
+
+
+def _has_placeholder(body: object, former: object) -> bool:
+    return f'"{REDACTED}"' in str(body) and body != former
 
 
 def list_hidden_texts(stored: Any, declared: Collection[str] = ()) -> Iterator[str]:

@@ -6,7 +6,7 @@ from django_pgbroker import JobState
 from django_pgbroker.models import Execution
 from tests.celery_worker.workers import final_state
 
-pytestmark = [pytest.mark.slow, pytest.mark.expects_errors("ValueError", "sign_in")]
+pytestmark = [pytest.mark.slow, pytest.mark.expects_errors("ValueError", "sign_in", "fail")]
 
 
 def test_a_credential_is_redacted_in_errors_and_log_lines(site):
@@ -20,3 +20,12 @@ def test_a_credential_is_redacted_in_errors_and_log_lines(site):
     assert secret not in f"{list(Execution.objects.values())}{worker.output}"
     assert secret[::-1] not in worker.output, "a retry keeps the repr"
     assert "signing in with [redacted]" in worker.output
+
+
+def test_a_default_repr_hides_nothing_where_it_differs_from_the_body(site):
+    result = site.send("fail", {i: str(i) for i in range(150)})
+    site.start()
+
+    assert final_state(result) == JobState.DEAD
+    stored = str(list(Execution.objects.values()))
+    assert ("149" in stored, "[redacted]" in stored) == (True, False)

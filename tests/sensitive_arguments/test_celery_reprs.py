@@ -1,36 +1,41 @@
 """A value that ``argsrepr`` or ``kwargsrepr`` hides counts as a credential. Celery's default reprs hide nothing."""
 
 import json
+import pickle
 from collections import OrderedDict
 from dataclasses import dataclass, field
 from datetime import datetime
 from decimal import Decimal
+from enum import Enum
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import pytest
-from celery import chain, chord, group
+from celery import chain, chord, group, signals
+from celery.app.amqp import AMQP
 from celery.utils.saferepr import saferepr
 from django.utils.translation import gettext_lazy
 
 import django_pgbroker as broker
 from django_pgbroker.contrib.celery.messages import TaskMessage
-from django_pgbroker.domain.celery_arguments import REPRS_OK, Call
-from django_pgbroker.domain.celery_reprs import find_masked
+from django_pgbroker.domain.celery_arguments import OWN_REPRS, REPRS_OK, Call
+from django_pgbroker.domain.celery_reprs import find_masked, find_own_reprs
 from django_pgbroker.domain.errors import ActionRefused, PgbrokerError
 from django_pgbroker.models import ArchivedJob, Job, JobPayload
 from django_pgbroker.operations.actions.reveal import reveal_job
+from django_pgbroker.operations.enqueue.argument_fields import list_fields, read_arguments
+from django_pgbroker.registry import registry
 from django_pgbroker.runtime.hidden_arguments import find_hidden
 from django_pgbroker.testing import run_jobs
 from tests.admin.pages import detail_url, list_url
-from tests.celery_broker.conftest import app
+from tests.celery_broker.conftest import app, echo
 from tests.celery_broker.helpers import declare, job_of
 from tests.maintenance.connections import rows
 from tests.management.commands import jobs
 from tests.sensitive_arguments.keys import MARKER
 from tests.sensitive_arguments.test_hidden_arguments import default_settings, search
 
-__all__ = ["app", "default_settings", "rows"]
+__all__ = ["app", "default_settings", "echo", "rows"]
 
 pytestmark = pytest.mark.usefixtures("broker_database")
 
@@ -41,6 +46,15 @@ MASKED = {"argsrepr": "('alice', '<card>')"}
 class Card:
     number: str
     note: str = field(default="", repr=False)
+
+
+class Level(int, Enum):
+    HIGH = 5
+
+
+class Order:
+    def __json__(self):
+        return {"id": 77}
 
 
 @pytest.fixture
@@ -56,6 +70,24 @@ def charge(app):
 
 def show(pk):
     return jobs("show", str(pk), "--json").json["arguments"]
+
+
+def edit(pk, old, new):
+    shown = show(pk)
+    assert old in shown["body"]
+    broker.edit_job(pk, shown | {"body": shown["body"].replace(old, new)}, actor="ops")
+
+
+def stored_values(pk):
+    return json.loads(JobPayload.objects.get(pk=pk).arguments["body"])[:2]
+
+
+def remove_mark(rows):
+    stored = JobPayload.objects.get().arguments
+    envelope = {key: each for key, each in json.loads(stored["envelope"]).items() if key not in (REPRS_OK, OWN_REPRS)}
+    rows.run(
+        "update pgbroker.job_payload set arguments = %s::jsonb", json.dumps(stored | {"envelope": json.dumps(envelope)})
+    )
 
 
 def error():
@@ -77,8 +109,12 @@ def error():
         OrderedDict(a=(1,), b={"c": {"d": "deep"}}),
         [UUID(int=1), Decimal("1.50"), datetime(2030, 1, 2, tzinfo=ZoneInfo("America/Argentina/Salta"))] * 20,
         [gettext_lazy("it's"), b"\xff" * 900],
+        Level.HIGH,
+        Order(),
+        {i: str(i) for i in range(150)},
+        [*[[]] * 300, [1]],
     ],
-    ids=range(11),
+    ids=range(15),
 )
 def test_a_default_repr_hides_nothing(charge, value):
     pk = job_of(charge.delay(value, MARKER)).id
@@ -114,7 +150,68 @@ def test_a_default_repr_hides_nothing(charge, value):
     ids=range(17),
 )
 def test_a_repr_hides_the_values_that_it_does_not_show(args, text, hidden):
-    assert [value for _, value in find_masked(Call("shop.any", args, {}, 0, text))] == hidden
+    own = find_own_reprs({"headers": {"argsrepr": text}}, args, {})  # Without a mark
+
+    assert [value for _, value in find_masked(Call("shop.any", args, {}, 0, **own))] == hidden
+
+
+def test_the_size_of_the_default_repr_can_change(app, charge):
+    app.amqp.argsrepr_maxsize = 256
+    pk = job_of(charge.delay(list(range(500)), MARKER)).id
+
+    assert search(MARKER) == {pk}
+    assert "[redacted]" not in error()
+
+
+def test_a_receiver_can_add_an_argument(echo):
+    signals.before_task_publish.connect(lambda body, **_: body[1].update(request_id=MARKER), weak=False)
+    pk = job_of(echo.delay(order=5)).id
+
+    assert search(MARKER) == {pk}
+    assert MARKER in show(pk)["body"]
+
+
+@pytest.mark.parametrize("way", ["option", "headers", "receiver", "earlier release"])
+def test_a_cut_repr_hides_the_values_after_the_cut(charge, rows, way):
+    kwargs = {"user": "lorem ipsum " * 100, "card": MARKER}
+    reprs = {"kwargsrepr": saferepr(kwargs | {"card": "***"}, maxlen=1024)}
+    if way == "receiver":
+        signals.before_task_publish.connect(lambda headers, **_: headers.update(reprs), weak=False)
+    pk = job_of(charge.apply_async((), kwargs, **{"receiver": {}, "headers": {"headers": reprs}}.get(way, reprs))).id
+    if way == "earlier release":
+        remove_mark(rows)
+
+    assert search(MARKER) == set()
+    assert MARKER not in str([show(pk), error()])
+
+
+def test_a_projects_own_message_format_can_hide_values(app, charge):
+    class Masking(AMQP):
+        def as_task_v2(self, *args, **options):
+            return super().as_task_v2(*args, **options | MASKED)
+
+    app.amqp = Masking(app)
+
+    assert MARKER not in str([show(job_of(charge.delay("alice", MARKER)).id) for _ in range(2)])
+
+
+def test_an_app_that_django_did_not_know_marks_its_later_messages(app, charge):
+    app.amqp = AMQP(app)
+    charge.delay("alice", 1)
+    pk = job_of(charge.delay(Level.HIGH, MARKER)).id
+
+    assert show(pk) == JobPayload.objects.get(pk=pk).arguments
+
+
+def test_the_app_can_still_be_pickled(app):
+    assert app.conf.task_protocol == 2  # Configure the app.
+    assert type(pickle.loads(pickle.dumps(app.amqp_cls))(app=app)) is AMQP
+
+
+def test_a_credential_is_hidden_in_the_copy_of_a_repr(echo):
+    kwargs = {"password": MARKER}
+
+    assert MARKER not in str(show(job_of(echo.apply_async((), kwargs, kwargsrepr=repr(kwargs))).id))
 
 
 @pytest.mark.parametrize("options", [{}, {"serializer": "pickle"}, {"compression": "gzip"}])
@@ -201,11 +298,7 @@ def test_a_message_without_reprs_hides_nothing():
 @pytest.mark.parametrize("reprs", [MASKED, {}])
 def test_a_task_of_an_earlier_release_is_searched_by_its_reprs(charge, admin_client, rows, reprs):
     pk = job_of(charge.apply_async(("alice", MARKER), **reprs)).id
-    stored = JobPayload.objects.get().arguments
-    envelope = {name: value for name, value in json.loads(stored["envelope"]).items() if name != REPRS_OK}
-    rows.run(
-        "update pgbroker.job_payload set arguments = %s::jsonb", json.dumps(stored | {"envelope": json.dumps(envelope)})
-    )
+    remove_mark(rows)
 
     assert (search("alice"), search(MARKER)) == ({pk}, set() if reprs else {pk})
     assert (MARKER in admin_client.get(detail_url("job", pk)).text) == (not reprs)
@@ -220,3 +313,97 @@ def test_an_edit_keeps_a_hidden_body_only_with_its_envelope(charge):
     assert caught.value.path == "arguments.envelope"
     broker.clone_job(pk, arguments=shown, actor="ops")
     assert [MARKER in each.arguments["body"] for each in JobPayload.objects.all()] == [True, True]
+
+
+@pytest.mark.parametrize("is_marked", [True, False])
+def test_an_edited_value_is_public(charge, admin_client, rows, is_marked):
+    pk = job_of(charge.delay("typo@exmaple.com", card=4711)).id
+    if not is_marked:
+        remove_mark(rows)
+    edit(pk, "typo@exmaple", "right@example")
+    edit(pk, "4711", "4712")
+
+    pages = admin_client.get(detail_url("job", pk)).text, admin_client.get(list_url("job")).text
+    assert ["right@example.com" in each for each in pages] == [True, True]
+    assert "typo@" not in str([show(pk), pages[1]])
+    assert search("right@example.com") == {pk}
+    assert error() == "right@example.com can't pay with 4712"
+
+
+def test_a_cloned_value_is_public(charge):
+    shown = show(pk := job_of(charge.delay("alice", 100)).id)
+    broker.clone_job(pk, arguments=shown | {"body": shown["body"].replace("100", "200")}, actor="ops")
+
+    assert error() == "alice can't pay with 200"
+
+
+HIDING_CALLS = [
+    lambda task: task.apply_async(("alice", MARKER), **MASKED),
+    lambda task: task.apply_async((), {"user": "alice", "card": MARKER}, kwargsrepr="{'user': 'alice'}"),
+    lambda task: task.delay("alice", password=MARKER, at=datetime(2030, 1, 2), data=b"\xff"),
+    lambda task: task.delay([{"user": "bob", "password": "other"}, {"user": "alice", "password": MARKER}]),
+    lambda task: task.apply_async(["alice"], link=task.si("bob", MARKER).set(argsrepr="('bob',)")),
+]
+
+
+@pytest.mark.parametrize("send", HIDING_CALLS)
+def test_an_edit_keeps_the_hidden_values(echo, admin_client, send):
+    pk = job_of(send(echo)).id
+    body = JobPayload.objects.get().arguments["body"]
+    edit(pk, "alice", "carol")
+    edit(pk, "carol", "it's \\\\ dave")
+
+    assert JobPayload.objects.get().arguments["body"] == body.replace("alice", "it's \\\\ dave")
+    assert "dave" in show(pk)["body"]
+    assert MARKER not in str([show(pk), admin_client.get(detail_url("job", pk)).text])
+    assert search(MARKER) == set()
+
+
+@pytest.mark.parametrize("send", HIDING_CALLS)
+def test_the_form_has_the_body_without_the_hidden_values(echo, send):
+    pk = job_of(send(echo)).id
+    stored = JobPayload.objects.get().arguments
+    fields = list_fields(registry.get("shop.echo"), stored)
+    texts = {each.name: each.initial or "" for each in fields}
+    assert MARKER not in str(texts)
+
+    broker.edit_job(pk, read_arguments(fields, texts | {"body": texts["body"].replace("alice", "carol")}), actor="ops")
+    assert JobPayload.objects.get().arguments["body"] == stored["body"].replace("alice", "carol")
+
+
+def test_a_value_in_the_place_of_a_hidden_one_is_hidden(charge):
+    pk = job_of(charge.apply_async(("alice", "4111"), **MASKED)).id
+    edit(pk, "[redacted]", MARKER)
+
+    assert stored_values(pk) == [["alice", MARKER], {}]
+    assert MARKER not in str([show(pk), error()])
+
+
+def test_a_moved_item_keeps_its_own_credential(echo):
+    items = [{"user": "alice", "password": "first"}, {"user": "bob", "password": "second"}]
+    shown = show(pk := job_of(echo.delay(items)).id)
+    body = json.loads(shown["body"])
+    body[0][0].reverse()
+    broker.edit_job(pk, shown | {"body": json.dumps(body)}, actor="ops")
+
+    assert stored_values(pk) == [[items[::-1]], {}]
+
+
+@pytest.mark.parametrize(
+    ("call", "part", "old", "new"),
+    [
+        (0, "body", '"alice", "[redacted]"', '"[redacted]", "alice"'),
+        (0, "body", '"alice"', f'"{MARKER} or another"'),
+        (0, "envelope", '"own_reprs":["argsrepr"]', '"reprs_ok":1'),
+        (2, "body", '"password"', '"word"'),
+        (4, "body", '"argsrepr"', '"other"'),
+    ],
+)
+def test_an_edit_cannot_reveal_a_hidden_value(echo, call, part, old, new):
+    shown = show(pk := job_of(HIDING_CALLS[call](echo)).id)
+    assert old in shown[part]
+    shown[part] = shown[part].replace(old, new)
+
+    with pytest.raises(PgbrokerError) as caught:
+        broker.edit_job(pk, shown | {"body": shown["body"].replace("alice", "carol")}, actor="ops")
+    assert caught.value.path.startswith(f"arguments.{part}")

@@ -55,6 +55,7 @@ _prepare_celery_worker = lazy_function(f"{__name__}.brokers.prepare_celery_worke
 _protect_forks = lazy_function("django_pgbroker.runtime.db.forks.protect_forks")
 _register_tasks = lazy_function(f"{__name__}.job_types.register_tasks")
 _revoke_cancelled = lazy_function(f"{__name__}.revocations.revoke_cancelled")
+_watch_reprs = lazy_function(f"{__name__}.reprs.watch_reprs")
 
 
 def install() -> None:
@@ -122,6 +123,7 @@ def _on_beat_init(**_: Any) -> None:
 def _on_configured(sender: Any, **_: Any) -> None:
     if uses_pgbroker(sender):
         _guard_results(sender)
+        _watch_reprs(sender)
 
 
 def _on_worker_init(sender: Any, **_: Any) -> None:

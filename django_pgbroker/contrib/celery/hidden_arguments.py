@@ -5,9 +5,10 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
-from django_pgbroker.domain.celery_arguments import Call
+from django_pgbroker.contrib.celery.reprs import OWN_REPRS_PROPERTY
+from django_pgbroker.domain.celery_arguments import EMPTY_REPRS, Call
 from django_pgbroker.domain.celery_credentials import find_in_call, hide_reprs
-from django_pgbroker.domain.celery_reprs import is_default_repr
+from django_pgbroker.domain.celery_reprs import guess_own_reprs, pick_own_reprs
 from django_pgbroker.domain.redaction import Secrets, active_secrets
 from django_pgbroker.domain.sensitive import list_texts
 from django_pgbroker.runtime.hidden_arguments import find_parameters
@@ -20,11 +21,11 @@ _LOGGERS = ("celery.app.trace", "celery.worker.strategy")
 def read_call(task: str, request: Any) -> Call:
     """Return the call of a ``Request`` or a ``Context``. Do so before the task runs, which can change its arguments."""
     args, kwargs = request.args or (), request.kwargs or {}
-    argsrepr, kwargsrepr = (
-        None if is_default_repr(text := getattr(request, name, None), values) else text
-        for name, values in (("argsrepr", args), ("kwargsrepr", kwargs))
-    )
-    return Call(task, args, kwargs, 0, argsrepr, kwargsrepr)
+    reprs = {name: getattr(request, name, None) for name in EMPTY_REPRS}
+    properties = getattr(request, "request_dict", request).get("properties") or {}
+    if not isinstance(own := properties.get(OWN_REPRS_PROPERTY), list):
+        own = guess_own_reprs(reprs, properties, args, kwargs)
+    return Call(task, args, kwargs, 0, **pick_own_reprs(reprs, own))
 
 
 def watch_call(secrets: Secrets, call: Call) -> Secrets:

@@ -3,7 +3,6 @@
 import json
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
-from contextlib import suppress
 from datetime import datetime
 from functools import cache
 from typing import Any, NamedTuple
@@ -16,8 +15,9 @@ from kombu.utils import json as kombu_json
 
 from django_pgbroker.contrib.celery.app import get_app, read_setting
 from django_pgbroker.contrib.celery.names import node_name
-from django_pgbroker.domain.celery_arguments import EMPTY_REPRS, REPRS_OK, Body, Call, list_calls, load_json
-from django_pgbroker.domain.celery_reprs import find_masked
+from django_pgbroker.contrib.celery.reprs import OWN_REPRS_PROPERTY
+from django_pgbroker.domain.celery_arguments import EMPTY_REPRS, load_json
+from django_pgbroker.domain.celery_reprs import guess_own_reprs, read_mark, write_mark
 
 _DEFAULT_FORMAT = {"content_type": "application/json", "content_encoding": "utf-8", "is_base64": False}
 _MISSING = object()
@@ -74,39 +74,43 @@ class TaskMessage(NamedTuple):
         body = self.body if is_text else b64encode(self.body.encode() if isinstance(self.body, str) else self.body)
         task_id = str(self.task_id).replace("\0", "")
         body_format = dict(zip(_DEFAULT_FORMAT, (self.content_type, self.content_encoding, not is_text), strict=True))
+        properties = dict(self.properties)
+        own = properties.pop(OWN_REPRS_PROPERTY, None)
         envelope = {
             "queue": self.queue,
             **_without(_DEFAULT_FORMAT, body_format),
             # A sender other than Celery may write no reprs, which must not be taken for empty ones.
             "headers": _without(_default_headers(task_id), dict.fromkeys(EMPTY_REPRS) | self.headers),
-            "properties": _without(_default_properties(task_id, self.queue), self.properties),
-            **({REPRS_OK: 1} if is_text and self._hides_nothing() else {}),
+            "properties": _without(_default_properties(task_id, self.queue), properties),
         }
         text = body if isinstance(body, str) else body.decode()
+        if isinstance(own, list):
+            envelope |= write_mark(own, text if is_text else None)
+        elif is_text and self._seems_to_have_default_reprs():
+            envelope |= write_mark((), text)
         return {"task_id": task_id, "body": text, "envelope": _encoder.encode(envelope)}
 
-    def _hides_nothing(self) -> bool:
-        """Return whether the reprs of a JSON message, and of the calls that it carries, are known to hide nothing."""
-        with suppress(TypeError, ValueError, RecursionError):
-            body = Body(*load_json(self.body))
-            calls = [Call("", body.args, body.kwargs, 0, *map(self.headers.get, EMPTY_REPRS))]
-            if 'argsrepr"' in str(self.body):  # Looking for signatures in a large body is slow.
-                calls += list_calls("", body)
-            return not any(any(find_masked(each)) for each in calls)
-        return False
+    def _seems_to_have_default_reprs(self) -> bool:
+        """The search can't make this guess for a message from another sender."""
+        try:
+            args, kwargs, _ = load_json(self.body)
+            return not guess_own_reprs(self.headers, self.properties, args, kwargs)
+        except (TypeError, ValueError, RecursionError):
+            return False
 
     @classmethod
     def from_arguments(cls, arguments: Mapping[str, Any]) -> "TaskMessage":
         task_id, text = arguments["task_id"], arguments["envelope"]
         # kombu's decoder is much slower, and is only needed for the values that its encoder has marked.
         envelope = _DEFAULT_FORMAT | (kombu_json.loads(text) if '"__type__"' in text else json.loads(text))
+        mark = {} if (own := read_mark(envelope)) is None else {OWN_REPRS_PROPERTY: own}
         return cls(
             envelope["queue"],
             b64decode(arguments["body"]) if envelope["is_base64"] else arguments["body"],
             envelope["content_type"],
             envelope["content_encoding"],
             _default_headers(task_id) | envelope["headers"],
-            _default_properties(task_id, envelope["queue"]) | envelope["properties"],
+            _default_properties(task_id, envelope["queue"]) | envelope["properties"] | mark,
         )
 
     def to_request(self, task: Any, hostname: str = node_name()) -> Any:

@@ -19,6 +19,7 @@ from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import make_key, queue_name, task_tag
 from django_pgbroker.contrib.celery.priorities import to_job_priority
 from django_pgbroker.contrib.celery.queues import find_job_queue, load_default_name, own_queue
+from django_pgbroker.contrib.celery.reprs import OWN_REPRS_PROPERTY
 from django_pgbroker.contrib.celery.setting_names import spell
 from django_pgbroker.contrib.celery.uncommitted import remember_until_commit
 from django_pgbroker.domain.celery_arguments import EMPTY_REPRS, Call
@@ -84,9 +85,12 @@ def publish(message: TaskMessage) -> None:
 def _keep_reprs(message: TaskMessage) -> TaskMessage:
     """Celery gives a retry the default reprs, which would show the arguments that the caller has hidden."""
     call, request = running_call.get(), get_app().current_worker_task.request
-    if call and message.task_name == call.task and any(find_masked(call)):
-        return message._replace(headers=message.headers | {name: request.get(name) or "" for name in EMPTY_REPRS})
-    return message
+    if not (call and message.task_name == call.task and any(find_masked(call))):
+        return message
+    reprs = {name: request.get(name) or "" for name in EMPTY_REPRS}
+    # A hidden value may have moved to the other kind of arguments.
+    own = [name for name, text in reprs.items() if getattr(call, name) is not None or text != message.headers.get(name)]
+    return message._replace(headers=message.headers | reprs, properties=message.properties | {OWN_REPRS_PROPERTY: own})
 
 
 def _send(message: TaskMessage, use: Use[Any]) -> None:

@@ -271,7 +271,7 @@ def _with_sequence(headers: str | None, job_type: str, arguments: str) -> str | 
 def _encode(job_type: JobType, stored: NewJob, arguments: Mapping[str, object], actor: Actor) -> str:
     """Check new arguments for a job against its handler, and return them as JSON text."""
     tenant = stored.spec.tenant
-    if any(REDACTED in text for text in list_texts(list(arguments.values()))):
+    if job_type.is_celery_task or any(REDACTED in text for text in list_texts(list(arguments.values()))):
         former = load_for_editing(job_type, stored.arguments, stored.spec.version, tenant)
         arguments = keep_hidden(arguments, former, job_type.sensitive)
     bound = read_entered(

@@ -16,7 +16,7 @@ from django.conf import settings
 from django.utils import timezone
 
 from django_pgbroker.domain.arguments import MISSING, Parameter
-from django_pgbroker.domain.credentials import has_credentials, hide_credentials, keep_credentials
+from django_pgbroker.domain.credentials import has_credentials, hide_credentials, is_redacted, keep_credentials
 from django_pgbroker.domain.errors import InvalidArguments, InvalidPayload
 from django_pgbroker.domain.payload import read_json
 from django_pgbroker.domain.redaction import REDACTED
@@ -231,9 +231,10 @@ def _with_default(field: ArgumentField, default: Any) -> ArgumentField:
 
 
 def _with_stored_value(field: ArgumentField, value: Any, shown: Any, *, is_declared: bool) -> ArgumentField:
-    if is_declared or (isinstance(shown, str) and shown is not value) or (field.is_sensitive and value is None):
+    if is_declared or (is_redacted(shown) and shown is not value) or (field.is_sensitive and value is None):
         return replace(field, is_sensitive=True, keeps_secret=True)
     field = replace(field, is_sensitive=False)
+    value = shown if isinstance(shown, str) else value  # The JSON text of a Celery task, without its hidden values.
     text = _write(field, value)
     if text is not None and _round_trips(field, text, value):
         return replace(field, initial=text)
