@@ -43,6 +43,7 @@ def test_a_connection_that_celery_leaves_open_is_reset(site, pool, options, cele
     site.start(f"-c 1 -P {pool}", database={**database_of_this_run(), "OPTIONS": options}, **celery)
     paths = [site.call("change_schema", is_async) for is_async in [False] * 4 + [True] * 2]
     assert set(paths) == {'"$user", public'}
+    assert site.call("await_in_transaction") == [1, True], "a task keeps its session until it ends"
 
 
 def test_a_task_sends_its_successors_after_a_soft_limit_interrupts_a_query(site, app):

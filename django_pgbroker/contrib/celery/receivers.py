@@ -24,6 +24,7 @@ from django_pgbroker.contrib.celery.retries import (
     make_directive,
     save_retry,
 )
+from django_pgbroker.contrib.celery.sync_thread import SyncThread
 from django_pgbroker.domain.attempt_results import decide_after_error, record_error
 from django_pgbroker.domain.failures.backoff import Exponential
 from django_pgbroker.domain.failures.tracebacks import TRACEBACK_LIMIT
@@ -39,7 +40,6 @@ from django_pgbroker.runtime.running_job import enter_job, running_claim
 from django_pgbroker.tenancy import active_scope
 from django_pgbroker.worker.handlers.hygiene import (
     check_pooled_connections,
-    clean_up_after_asyncio_run,
     clean_up_connections,
 )
 
@@ -58,6 +58,7 @@ class _RunningTask:
         claim, self.options = request.properties.get(JOB_PROPERTY, (None, None))
         self.claim = claim and ClaimedJob._make(claim)
         self.outer_scope, self.outer_secrets = active_scope.get(), active_secrets.get()
+        self.sync_thread = SyncThread() if self.claim else None
         self.retry: TaskMessage | None = None
         #: The ``ExceptionInfo`` of a task that has ended with a retry.
         self.retry_info: Any = None
@@ -120,10 +121,8 @@ def _enter(task: Any, **_: Any) -> None:
         if running.claim:
             hold_message.set(running.hold)
             enter_job(running.claim)
-            # Celery closes this thread's connections, but not those in a pool, or in the thread of sync_to_async().
-            own_sessions()
+            own_sessions()  # Celery leaves sessions open in Django's pool, and with CELERY_DB_REUSE_MAX.
             check_pooled_connections()
-            clean_up_after_asyncio_run()
 
 
 def _find_running(request: Any) -> _RunningTask | None:
@@ -154,6 +153,8 @@ def _leave(task: Any, retval: Any = None, **_: Any) -> None:
             running_claim.set(None)
             active_scope.set(running.outer_scope)
             clean_up_connections()
+        if running.sync_thread:
+            running.sync_thread.close()
 
 
 def _report_failure(sender: Any, exception: BaseException, einfo: Any = None, **_: Any) -> None:

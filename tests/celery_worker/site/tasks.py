@@ -458,3 +458,22 @@ def change_schema(is_async):
             return cursor.fetchone()[0]
 
     return asyncio.run(sync_to_async(change)()) if is_async else change()
+
+
+@app.task(name="await_in_transaction")
+def await_in_transaction():
+    @sync_to_async
+    def read(statement):
+        return connection.cursor().execute(statement).fetchone()[0]
+
+    async def work():
+        await read("select pg_advisory_lock(67)")
+        block = transaction.atomic()
+        await sync_to_async(block.__enter__)()
+        ids = {await read("select txid_current()") for _ in range(2)}
+        await sync_to_async(block.__exit__)(None, None, None)
+        with suppress(RuntimeError):  # It can't work, but it must not hang.
+            await sync_to_async(lambda: asyncio.run(read("select 1")))()
+        return [len(ids), await read("select pg_advisory_unlock(67)")]
+
+    return asyncio.run(work())
