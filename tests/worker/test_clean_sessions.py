@@ -16,6 +16,7 @@ from psycopg.rows import dict_row
 
 import django_pgbroker as broker
 from django_pgbroker import JobState
+from django_pgbroker.runtime.db.setting_changes import SettingChanges
 from django_pgbroker.testing import run_jobs
 from tests.pgbouncer.conftest import start_bouncer
 from tests.worker.handlers import declare, gate
@@ -288,6 +289,8 @@ def test_jobs_that_take_turns_keep_their_own_settings(configure, declare, run_un
         ("select set_config('work_mem', '7MB', true), set_config(%s, %s, false)", ["shop.name", "it's; 100%"]),
         ("select 1; -- The tenant's schema\nset search_path to acme", None),
         ("select use_tenant('acme')", None),
+        ("""SELECT use_tenant("t"."name") FROM (SELECT 'acme' AS "name") "t" """, None),
+        ("WITH t AS (SELECT 'acme' n) SELECT /* app */ USE_TENANT(n) FROM t", None),
         ("call enter_tenant('acme')", None),
         ("set session characteristics as transaction read only", None),
         ("set session_replication_role = replica; set seed = 0.5; set role pg_monitor", None),
@@ -330,6 +333,23 @@ def test_an_async_job_keeps_any_setting(
 
     (clean, own, *later), seen = (each.result() for each in handles)
     assert (later, seen) == ([own, own], clean)
+
+
+def test_ordinary_queries_of_an_async_job_do_not_read_the_settings(configure, declare, run_until_empty, monkeypatch):
+    reads = []
+    monkeypatch.setattr(SettingChanges, "read", lambda *_: reads.append(1))
+    follower = declare("tests.follower")(lambda: None)
+
+    @declare(max_attempts=1)
+    async def work():
+        group = await Group.objects.acreate(name="any")
+        await group.asave()
+        await follower.aenqueue()
+        return await Group.objects.filter(name__in=["any"], name__icontains="a").acount()
+
+    handle = work.enqueue()
+    run_until_empty()
+    assert (handle.result(), reads) == (1, [])
 
 
 def test_an_async_job_does_not_continue_without_a_setting_that_was_lost(configure, declare, run_until_empty):

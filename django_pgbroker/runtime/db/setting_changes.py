@@ -14,15 +14,17 @@ from django_pgbroker.store.gateway import run_directly
 #: ``None`` stands for a setting's default.
 type Settings = dict[str, str | None]
 
-#: Asking takes a millisecond, so it only follows a statement that sets something or calls a routine, other than on the
-#: rows of a model. A false match costs nothing else.
+#: Asking takes a millisecond, so it only follows a query that sets something or calls a function. A false match costs
+#: nothing else. The ORM's functions, which are in upper case and beside quoted names, change no setting.
 _MAY_SET = re.compile(
     (
-        rf";{COMMENTS}(?:(?:re)?set\b(?!\s+local\b)|do\b|call\b"
-        r'|select\s+(?:\*\s+from\s+)?[\w."]+\s*\((?![^;]*\sfrom\s+"))'
+        rf"(?i:;{COMMENTS}(?:(?:re)?set\b(?!\s+local\b)|do\b|call\b)|set_config)"
+        r'|[a-z][0-9_"]*\s*\((?<!" \()|\A[^"(]*\([^"]*\Z'
     ).encode(),
     re.DOTALL,
 )
+#: Nor do the package's own statements.
+_IS_OURS = re.compile(rb"\bpgbroker\.(?!tenant)")
 
 #: PostgreSQL can't list custom settings, so every dotted word of such a query is tried.
 _DOTTED = re.compile(rb"[A-Za-z_]\w{0,62}(?:\.[A-Za-z_]\w{0,62})+")
@@ -54,8 +56,7 @@ class SettingChanges:
         """Call this for each result."""
         if not (sent := last_query(cursor)):
             return
-        query = sent.query.lower()
-        if b"set_config" in query or _MAY_SET.search(b";" + query):
+        if _MAY_SET.search(b";" + sent.query) and not _IS_OURS.search(sent.query):
             if not self.may_have_changed:
                 self.may_have_changed, self._words = True, set()
             text = b" ".join([sent.query, *filter(None, sent.params or ())]).replace(b'"', b"")
