@@ -3,6 +3,7 @@
 import json
 from collections import Counter
 from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from operator import ne
 from typing import Any
 
@@ -15,12 +16,13 @@ from django_pgbroker.domain.errors import InvalidPayload
 from django_pgbroker.domain.redaction import REDACTED
 
 _MISSING = object()
+_UNREADABLE = (InvalidPayload, LookupError, TypeError, ValueError, AttributeError, RecursionError)
 
 
 def edit_task(
     given: Mapping[str, Any], former: Mapping[str, Any], shown: Mapping[str, Any], find_parameters: FindParameters
 ) -> dict[str, str]:
-    """Return the ``body`` and ``envelope`` to store, or nothing if they are unchanged or aren't plain JSON.
+    """Return the ``body`` and ``envelope`` to store, or nothing if they are unchanged or weren't plain JSON.
 
     Args:
         given: The edited form of ``shown``.
@@ -30,13 +32,17 @@ def edit_task(
     is_same_envelope = given.get("envelope") in (shown.get("envelope"), REDACTED)
     try:
         old_envelope = json.loads(former["envelope"])
-        envelope = old_envelope if is_same_envelope else json.loads(given["envelope"])
-        old_body, _ = decode_body(old_envelope, former["body"]), decode_body(envelope, given["body"])
-        bodies = [json.loads(each["body"]) for each in (given, shown, former)]
+        old_body = decode_body(old_envelope, former["body"])
+        bodies = [json.loads(each["body"]) for each in (shown, former)]
         old_reprs = [EMPTY_REPRS | json.loads(each["envelope"])["headers"] for each in (former, shown)]
-        headers = dict(envelope["headers"])
-    except (InvalidPayload, LookupError, TypeError, ValueError, AttributeError, RecursionError):
+    except _UNREADABLE:
         return {}
+    with _refusing("envelope", "a JSON object with headers"):
+        envelope = old_envelope if is_same_envelope else json.loads(given["envelope"])
+        headers = dict(envelope["headers"])
+    with _refusing("body", "JSON of the form [args, kwargs, options]"):
+        bodies.insert(0, json.loads(given["body"]))
+        decode_body(envelope, given["body"])
     if is_same_envelope and given["body"] == former["body"]:
         return {}
     kept: list[Path] = []
@@ -54,6 +60,16 @@ def edit_task(
     edited = {"body": text, "envelope": json.dumps(envelope | write_mark(own, text), separators=(",", ":"))}
     _check_hidden(json.loads(TaskCredentials(edited, find_parameters).hide()["body"]), kept)
     return edited
+
+
+@contextmanager
+def _refusing(name: str, expected: str) -> Iterator[None]:
+    """Stored as it is, a typo would replace the hidden values with their placeholders."""
+    try:
+        yield
+    except _UNREADABLE as error:
+        place = f" Look at character {error.pos + 1}." if isinstance(error, json.JSONDecodeError) else ""
+        raise InvalidPayload(f"arguments.{name}", f"This must be {expected}.{place}") from None
 
 
 def _merge(given: Any, shown: Any, former: Any, path: Path, kept: list[Path]) -> tuple[Any, Any]:

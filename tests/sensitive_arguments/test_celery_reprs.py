@@ -360,6 +360,20 @@ def test_an_edit_keeps_the_hidden_values(echo, admin_client, send):
 
 
 @pytest.mark.parametrize("send", HIDING_CALLS)
+@pytest.mark.parametrize(
+    ("part", "old", "new"), [("body", "[[", "[[,"), ("body", "[[", "[7, ["), ("envelope", "{", "")]
+)
+def test_an_edit_with_a_typo_changes_nothing(echo, send, part, old, new):
+    shown = show(pk := job_of(send(echo)).id)
+    before = JobPayload.objects.get().arguments
+
+    with pytest.raises(PgbrokerError) as caught:
+        broker.edit_job(pk, shown | {part: shown[part].replace(old, new, 1)}, actor="ops")
+
+    assert (caught.value.path, JobPayload.objects.get().arguments) == (f"arguments.{part}", before)
+
+
+@pytest.mark.parametrize("send", HIDING_CALLS)
 def test_the_form_has_the_body_without_the_hidden_values(echo, send):
     pk = job_of(send(echo)).id
     stored = JobPayload.objects.get().arguments
