@@ -219,6 +219,28 @@ def test_a_call_that_nothing_awaits_still_starts_after_its_job(make_harness, con
     wait_until(lambda: len(ran) == 2, "both calls run")
 
 
+def test_a_call_still_starts_after_its_thread_was_replaced(make_harness, monkeypatch):
+    reached, is_replaced, ran = threading.Event(), threading.Event(), threading.Event()
+
+    def hold_first_call():
+        if reached.is_set():
+            is_replaced.set()
+        reached.set()
+        is_replaced.wait(60)
+
+    async def handler(ctx):
+        tasks.append(asyncio.create_task(sync_to_async(ran.set)()))
+        await asyncio.sleep(0)
+        assert reached.wait(60)
+
+    tasks = []
+    monkeypatch.setattr(sync_threads, "drop_dead_connections", hold_first_call)
+    make_harness(handler, sync_threads=1).run(1)
+
+    wait_until(tasks[0].done, "the call ends")
+    assert (tasks[0].exception(), ran.is_set()) == (None, True)
+
+
 def test_a_call_that_its_handler_gave_up_runs_while_the_job_does(make_harness, call, spinner):
     finished = []
 

@@ -1,5 +1,6 @@
 """Keep the jobs apart whose synchronous calls take turns in one thread, and so on its connections."""
 
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
@@ -14,27 +15,29 @@ class SharedThread[Job]:
 
     def __init__(self, is_running: Callable[[Job], object]) -> None:
         self._is_running = is_running
-        self._current: Job | None = None
+        #: A thread that has been replaced can still finish a call, on its own connections.
+        self._current = threading.local()
         #: The jobs that may have left something in the thread's sessions, with the settings of each by alias.
         #: An error stands for settings that couldn't be read.
         self._users: dict[Job, dict[str, Settings | Error]] = {}
 
     def switch_to(self, job: Job) -> None:
         own_sessions(is_shared=True)
-        if job == self._current:
+        if job == getattr(self._current, "job", None):
             return
-        self._users = {each: settings for each, settings in self._users.items() if self._is_running(each)}
+        for each in [*self._users]:
+            if not self._is_running(each):
+                self._users.pop(each, None)
         for wrapper in connections.all(initialized_only=True):
             if wrapper.connection is not None:
                 end_session(wrapper, keeps_objects=bool(self._users))
-        self._current = job
-        self._users.setdefault(job, {})
+        self._current.job = job
 
     @contextmanager
     def keeping_settings(self, job: Job) -> Iterator[None]:
         """Run one call of the current job."""
-        saved = self._users[job]
-        for alias, settings in saved.items():
+        saved = self._users.setdefault(job, {})
+        for alias, settings in [*saved.items()]:
             if isinstance(settings, Error):
                 del saved[alias]
                 raise settings
