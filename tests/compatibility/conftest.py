@@ -21,6 +21,14 @@ from tests.worker_processes.processes import LONG_LEASE
 __all__ = ["newest_params"]
 
 
+def pytest_itemcollected(item):
+    """CI upgrades the data of older releases. Rolling back to them, or running beside them, is a drill."""
+    if item.path.name.startswith("test_upgrade_from_") and hasattr(item, "callspec"):
+        params = item.callspec.params
+        if params.get("direction") != "upgrade" and any(each in list(RELEASES)[:-1] for each in params.values()):
+            item.add_marker(pytest.mark.drill)
+
+
 @contextmanager
 def create_owned_database(newest_params: dict[str, Any]) -> Iterator[dict[str, Any]]:
     """An empty database as an entry of ``DATABASES``; its user owns it and is no superuser."""

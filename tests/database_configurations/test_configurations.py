@@ -70,7 +70,9 @@ def run_project(postgres_server, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("names", [*COMBINATIONS, *CONFIGURATIONS])
+@pytest.mark.parametrize(
+    "names", [*COMBINATIONS, *(pytest.param(each, marks=pytest.mark.drill) for each in CONFIGURATIONS)]
+)
 @pytest.mark.expects_errors("job.dead", "QueryCanceled", "OperationalError")
 def test_jobs_and_commands_work(run_project, names):
     report = run_project(names)

@@ -125,7 +125,13 @@ def test_killed_child_fails_its_job_and_an_orphaned_child_blocks_nothing(harness
     assert orphan_outcomes == [6, 1]
 
 
-@pytest.mark.parametrize("point", crash_points.WORKER_POINTS)
+@pytest.mark.parametrize(
+    "point",
+    [
+        pytest.param(each, marks=() if each == crash_points.COMMITTING else pytest.mark.drill)
+        for each in crash_points.WORKER_POINTS
+    ],
+)
 def test_supervised_processes_that_crash_repeatedly_lose_nothing(harness, point):
     """Each process dies on its sixth visit to the crash point, and is restarted with a growing delay."""
 

@@ -106,7 +106,7 @@ def without_values(url):
     return url if "?q=" in url or url.endswith("/change/") else re.sub(r"\d+|=.*", "", url)
 
 
-@pytest.mark.parametrize("kind_of", [without_values, pytest.param(str, id="every link")])
+@pytest.mark.parametrize("kind_of", [without_values, pytest.param(str, id="every link", marks=pytest.mark.drill)])
 def test_no_page_shows_another_tenant(data, roles, kind_of):
     client = staff("acme")
     with roles.login("operator"):
