@@ -41,5 +41,6 @@ class SyncThread(Executor):
         """End the thread and its sessions. Async code that outlives the task gets another thread."""
         pool, self._pool, self._thread_id = self._pool, None, None
         if pool:
-            wait([pool.submit(clean_up_connections), pool.submit(connections.close_all)], _CLOSE_SECONDS)
+            pool.submit(clean_up_connections)
+            wait([pool.submit(connections.close_all)], _CLOSE_SECONDS)
             pool.shutdown(wait=False)
