@@ -12,8 +12,8 @@ from django.db import Error
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.text import make_lines_printable, make_printable
+from django_pgbroker.domain.validation import remove_result_key
 from django_pgbroker.management.base import DatabaseCommand, add_database_option
-from django_pgbroker.management.options.common import parse_id
 from django_pgbroker.runtime.db.connections import describe_error
 from django_pgbroker.service.checks import check_database
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
@@ -21,6 +21,11 @@ from django_pgbroker.worker.single_run import CannotClaim, SingleRun, SingleRunR
 
 #: The exit status when the job could not be claimed.
 NOT_CLAIMED = 2
+
+
+def integer(text: str) -> int:
+    """A number that no job can have gets the exit status of a job that wasn't claimed."""
+    return int(remove_result_key(text))
 
 
 class Command(DatabaseCommand):
@@ -31,7 +36,7 @@ class Command(DatabaseCommand):
     )
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        parser.add_argument("job_id", type=parse_id, metavar="JOB_ID", help="The job ID.")
+        parser.add_argument("job_id", type=integer, metavar="JOB_ID", help="The job ID.")
         parser.add_argument("--now", action="store_true", help="Run a scheduled job before it is due.")
         add_database_option(parser)
 
