@@ -57,7 +57,10 @@ DIFFERENCES = {
             "django_tasks_backend/test_running.py::test_task_uses_the_default_retry_policy",
         ],
         "A query that stated no tenant could get that of an earlier transaction.": [
-            "tenant_context/test_database_setting.py::test_the_projects_queries_stay_as_they_are",
+            "tenant_context/test_database_setting.py::test_the_projects_queries_stay_as_they_are[atomic-default]",
+            "tenant_context/test_database_setting.py::test_the_projects_queries_stay_as_they_are[atomic-pool]",
+            "tenant_context/test_database_setting.py::test_the_projects_queries_stay_as_they_are[nullcontext-default]",
+            "tenant_context/test_database_setting.py::test_the_projects_queries_stay_as_they_are[nullcontext-pool]",
         ],
         "A job's log had the records of all loggers, without the project's masking.": [
             "admin/test_log_hint.py::test_the_hint_is_shown_until_the_level_is_set[20-all-False]",
@@ -69,6 +72,9 @@ DIFFERENCES = {
         "A rollback left a task's lock behind, and a check only warned of it.": [
             "celery_broker/test_checks.py::test_once_locks_need_a_chosen_timeout",
             "celery_broker/test_checks.py::test_singleton_locks_need_an_expiry_and_their_own_url",
+        ],
+        "Only a task's page hid the values that its repr leaves out. They are now redacted everywhere.": [
+            "admin/test_celery_tasks.py::test_the_next_steps_are_shown_with_their_own_reprs",
         ],
         "A move took queues that the project doesn't name.": [
             "celery_broker/test_moving.py::test_redis_queues_are_found_but_those_of_others_stay",
