@@ -2,6 +2,9 @@
 
 import asyncio
 import gc
+import os
+import signal
+import threading
 from contextlib import suppress
 from functools import partial
 
@@ -499,6 +502,31 @@ def test_a_slow_reset_closes_the_connection(run):
     finally:
         blocker.close()
     assert slow.result() != after.result()
+
+
+@pytest.mark.parametrize("earlier_jobs", [0, 1])
+def test_a_server_that_stalls_during_the_reset_does_not_hold_up_the_outcome(run, earlier_jobs):
+    stopped = []
+
+    def read():
+        return query("select pg_backend_pid()")
+
+    def stall():
+        stopped.extend(read())
+        os.kill(stopped[0], signal.SIGSTOP)
+
+    if connection.settings_dict["HOST"][:1] != "/":
+        pytest.skip("The server must be the tests' own.")
+    resume = threading.Timer(30, lambda: os.kill(stopped[0], signal.SIGCONT))
+    resume.start()
+    try:
+        *_, stalled, after = run(*[read] * earlier_jobs, stall, read)
+    finally:
+        resume.cancel()
+        with suppress(ProcessLookupError):
+            os.kill(stopped[0], signal.SIGCONT)
+    assert stalled.status() is JobState.COMPLETED
+    assert after.result() != stopped
 
 
 def test_a_job_without_queries_causes_none(configure, run):

@@ -38,10 +38,7 @@ from django_pgbroker.runtime.hidden_arguments import find_secrets
 from django_pgbroker.runtime.redaction import redact_log_records
 from django_pgbroker.runtime.running_job import enter_job, running_claim
 from django_pgbroker.tenancy import active_scope
-from django_pgbroker.worker.handlers.hygiene import (
-    check_pooled_connections,
-    clean_up_connections,
-)
+from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, clean_up_connections
 
 #: The message property with the job's claim and options. Its values are plain, in case a project serializes a request.
 JOB_PROPERTY = "pgbroker_job"

@@ -17,6 +17,7 @@ from psycopg.pq import ExecStatus, TransactionStatus
 
 from django_pgbroker.runtime.db.django_connections import (
     extend_cursors,
+    is_readable,
     roll_back_read_transaction,
     transaction_status,
 )
@@ -31,8 +32,8 @@ type Raw = psycopg.Connection[Any]
 _RESET_SETTINGS = "reset session authorization; reset role; reset all"
 _DROP_OBJECTS = "unlisten *; select pg_advisory_unlock_all(); discard temp; discard sequences"
 
-#: The job's outcome waits for the reset, so a connection whose temporary table is locked is closed instead.
-_LIMIT_WAIT = "set local lock_timeout = '1s'"
+#: The job's outcome waits for the reset, so a connection that is slower than this is closed instead.
+_REPLY_SECONDS = 1.0
 
 #: psycopg would miss the statements that it has prepared.
 _DEALLOCATE_FROM_SQL = (
@@ -40,7 +41,7 @@ _DEALLOCATE_FROM_SQL = (
     "execute format('deallocate %I', found); end loop; end $$"
 )
 
-#: A reply that is this recent shows as well as another check that the connection is open.
+#: A connection that has replied this recently needs no other check.
 _JUST_NOW_SECONDS = 0.001
 
 
@@ -79,15 +80,11 @@ class _Session:
         statements = [self._reset_settings]
         if not keeps_objects:
             deallocate = "deallocate all" if raw.prepare_threshold is None else _DEALLOCATE_FROM_SQL
-            statements += [_LIMIT_WAIT, _DROP_OBJECTS, deallocate]
+            statements += [_DROP_OBJECTS, deallocate]
             # An unfinished iterator closes its own cursor, and an error there could abort another job's transaction.
             if not self._cursors or all(each.closed for each in self._cursors):
                 statements.append("close all")
-        # Busy threads lose more by each release of the GIL than by the round trip, and this call has only one.
-        # The worker's network timeouts end it if the server vanishes.
-        result = raw.pgconn.exec_("; ".join(statements).encode())
-        if result.status == ExecStatus.FATAL_ERROR:
-            raise psycopg.errors.error_from_result(result)
+        _run(raw, "; ".join(statements).encode())
         self.reset_at = time.monotonic()
         if self.changes:
             self.changes.current = {}
@@ -107,6 +104,21 @@ class _Session:
 
 def _is_built_in(code: object) -> bool:
     return str(getattr(code, "__module__", "")).startswith(("django.", "django_pgbroker."))
+
+
+def _run(raw: Raw, statements: bytes) -> None:
+    """psycopg would release the GIL for each result, which costs busy threads more than the round trip."""
+    pgconn = raw.pgconn
+    pgconn.send_query(statements)
+    while True:
+        if not is_readable(raw, _REPLY_SECONDS):
+            raise psycopg.OperationalError("The server didn't reset the session in time.")
+        pgconn.consume_input()
+        if not pgconn.is_busy():
+            break
+    *_, last = iter(pgconn.get_result, None)
+    if last.status == ExecStatus.FATAL_ERROR:
+        raise psycopg.errors.error_from_result(last)
 
 
 class _NotingCursor:
@@ -170,7 +182,9 @@ def end_session(wrapper: Any, *, keeps_objects: bool = False) -> None:
 
 def _end_used(wrapper: Any, session: _Session, keeps_objects: bool) -> None:
     raw = wrapper.connection
-    pooler = session.pooler = session.pooler or read_pooler(wrapper)
+    if (pooler := session.pooler) is None:
+        _run(raw, b"")  # The test for a pooler has no timeout, so first see that the server replies.
+        pooler = session.pooler = read_pooler(wrapper)
     is_pooled = bool(wrapper.settings_dict["OPTIONS"].get("pool"))
     if pooler is Pooler.TRANSACTION:
         return  # The job had no session of its own, and a reset could reach another client's.
