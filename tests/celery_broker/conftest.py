@@ -14,6 +14,7 @@ from django_pgbroker.registry import registry
 from django_pgbroker.runtime.lifecycle import names_declared, worker_event
 from django_pgbroker.signals import job_cancelled
 from tests.celery_broker.helpers import declare
+from tests.outbox.brokers import CONNECT_SECONDS
 
 
 @pytest.fixture
@@ -37,6 +38,7 @@ def app(broker_database, settings, monkeypatch):
 
     app = Celery("shop", broker="pgbroker://", backend="cache+memory://")
     app.conf.worker_pool = "threads"
+    app.conf.broker_connection_timeout = CONNECT_SECONDS
     adapter.install()
     yield app
 

@@ -192,7 +192,7 @@ def test_a_quorum_queue_is_declared_as_one(app, echo, route, rabbitmq, way):
     echo.delay()
     run_jobs()
 
-    with kombu.Connection(rabbitmq.url) as plain:
+    with rabbitmq.connect() as plain:
         app.amqp.queues[f"{way}-quorum"](plain.default_channel).declare()
     wait_until(lambda: rabbitmq.take(f"{way}-quorum"), "the message arrives")
 
@@ -203,7 +203,7 @@ def test_the_outbox_leaves_the_default_queue_to_celery(app, echo, route, rabbitm
     echo.apply_async(queue="outbox-other")
     run_jobs()
 
-    with kombu.Connection(rabbitmq.url) as plain:
+    with rabbitmq.connect() as plain:
         kombu.Queue("celery", max_priority=9)(plain.default_channel).declare()
 
 

@@ -303,7 +303,7 @@ def test_an_unreachable_target_changes_nothing(queue, echo, scheme):
 
 def test_a_target_that_fills_up_keeps_the_rest_here(app, queue, echo, rabbitmq):
     arguments = {"x-max-length": 2, "x-overflow": "reject-publish"}
-    with kombu.Connection(rabbitmq.url) as other:
+    with rabbitmq.connect() as other:
         kombu.Queue(queue, queue_arguments=arguments, channel=other.default_channel).declare()
     sent = [echo.delay().id for _ in range(20)]
 
@@ -359,7 +359,7 @@ def test_a_database_that_refuses_the_jobs_changes_nothing(queue, echo, broker):
 
 def test_messages_that_cannot_be_jobs_stay_in_their_queue(queue, echo, broker):
     [pickled] = send(echo, broker.url, serializer="pickle")
-    with kombu.Connection(broker.url, transport_options={"confirm_publish": True}) as other:
+    with broker.connect(confirm_publish=True) as other:
         other.Producer().publish({"no": "task"}, routing_key=queue)
     [good] = send(echo, broker.url)
 
@@ -427,7 +427,7 @@ def test_an_unacknowledged_task_finds_its_queue_by_its_topic(app, queue, echo, r
     topic = kombu.Exchange("tasks", type="topic")
     app.conf.task_queues = [kombu.Queue("other", topic, "task.#"), kombu.Queue(queue, topic, "feed.#")]
     send(echo, redis.url, routing_key="feed.import")
-    with kombu.Connection(redis.url) as worker:
+    with redis.connect() as worker:
         worker.default_channel.do_restore = False
         worker.default_channel.basic_get(queue)
 
@@ -450,7 +450,7 @@ def test_large_tasks_move_in_smaller_batches(queue, echo, broker, monkeypatch):
 
 def test_tasks_that_redis_holds_for_workers_only_move_on_request(queue, echo, redis, client):
     [result] = send(echo, redis.url, eta=NEXT_MONTH)
-    with kombu.Connection(redis.url) as worker:
+    with redis.connect() as worker:
         worker.default_channel.do_restore = False  # As if it were killed.
         worker.default_channel.basic_get(queue)
 
@@ -464,7 +464,7 @@ def test_tasks_that_redis_holds_for_workers_only_move_on_request(queue, echo, re
 
 def test_workers_of_rabbitmq_are_listed(queue, echo, rabbitmq):
     send(echo, rabbitmq.url)
-    with kombu.Connection(rabbitmq.url) as worker:
+    with rabbitmq.connect() as worker:
         worker.default_channel.basic_consume(queue, callback=lambda _: None)
         worker.drain_events(timeout=30)
         move(rabbitmq.url, OWN, status=3)
@@ -477,7 +477,7 @@ def test_a_task_from_an_exchange_that_the_app_does_not_know_can_retry(app, queue
 
     message = app.amqp.as_task_v2(str(uuid4()), flaky.name)
     foreign = kombu.Queue(queue, kombu.Exchange(f"foreign-{queue}", type="topic"), "#")
-    with kombu.Connection(broker.url, transport_options={"confirm_publish": True}) as other:
+    with broker.connect(confirm_publish=True) as other:
         route = {"exchange": foreign.exchange, "routing_key": "orders.new", "declare": [foreign]}
         other.Producer().publish(message.body, headers=message.headers, **route)
 
@@ -655,7 +655,7 @@ def test_redis_restores_the_batch_of_a_move_that_is_never_finished(queue, echo, 
     move(redis.url, OWN, status=3)
     assert redis.take(queue) == []
 
-    with kombu.Connection(redis.url, transport_options={"visibility_timeout": -60}) as worker:
+    with redis.connect(visibility_timeout=-60) as worker:
         worker.default_channel.qos.restore_visible()
 
     assert sorted(ids_of(redis.take(queue))) == sorted(sent)

@@ -47,7 +47,7 @@ def quorum(app, queue):
 @pytest.fixture
 def other(rabbitmq):
     """A connection to a RabbitMQ on which a worker has set up delayed delivery."""
-    with kombu.Connection(rabbitmq.url, transport_options={"confirm_publish": True}) as connection:
+    with rabbitmq.connect(confirm_publish=True) as connection:
         if not inspect_queues(connection, DELAY_QUEUES[:1]):
             delays.declare_native_delayed_delivery_exchanges_and_queues(connection, "classic")
         yield connection

@@ -70,7 +70,7 @@ def losing_replies_of(server, broker):
 
 
 def declare_queue(rabbitmq, name, arguments=None):
-    with kombu.Connection(rabbitmq.url) as other:
+    with rabbitmq.connect() as other:
         kombu.Queue(name, queue_arguments=arguments, channel=other.default_channel).declare()
 
 
@@ -112,12 +112,12 @@ def slow_worker(rabbitmq, queue):
         channel.basic_ack(message.delivery_tag)
         return message.headers["id"]
 
-    with kombu.Connection(rabbitmq.url) as worker:
+    with rabbitmq.connect() as worker:
         channel = worker.default_channel
         channel.basic_qos(0, 1, False)
         channel.basic_consume(queue, callback=received.append)
         yield finish
-    with kombu.Connection(rabbitmq.url) as other:
+    with rabbitmq.connect() as other:
         wait_until(lambda: not other.default_channel.queue_declare(queue, passive=True).consumer_count, "it has left")
 
 
@@ -215,7 +215,7 @@ def test_a_task_is_recognized_after_a_worker_of_redis_has_restored_it(queue, ech
     [result] = send(echo, redis.url)
     with failing(RedisSource, "remove"), failing(RedisSource, "restore"):
         move(redis.url, OWN, status=1)
-    with kombu.Connection(redis.url, transport_options={"visibility_timeout": -60}) as worker:
+    with redis.connect(visibility_timeout=-60) as worker:
         worker.default_channel.qos.restore_visible()
 
     move(redis.url, OWN)

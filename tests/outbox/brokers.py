@@ -13,6 +13,9 @@ import pytest
 from tests.maintenance.waiting import wait_until
 from tests.ports import reserved_port
 
+#: kombu allows a login five seconds and Celery four, which a busy machine can exceed.
+CONNECT_SECONDS = 60
+
 
 def find_program(name):
     # Debian's wrappers on PATH switch to the rabbitmq user and its directories.
@@ -74,9 +77,12 @@ class Broker(Server):
         self.process.kill()
         self.process.wait()
 
+    def connect(self, **transport_options):
+        return kombu.Connection(self.url, connect_timeout=CONNECT_SECONDS, transport_options=transport_options)
+
     def take(self, queue):
         """Remove and return the messages in a queue."""
-        with kombu.Connection(self.url) as connection:
+        with self.connect() as connection:
             bound = kombu.Queue(queue, channel=connection.default_channel)
             return list(iter(lambda: bound.get(no_ack=True), None))
 
@@ -109,6 +115,8 @@ class RabbitMQ(Broker):
             "max_message_size = 1048576\n"
             "default_user = tester\ndefault_pass = hunter2\ndistribution.listener.interface = 127.0.0.1\n"
         )
+        # For each login, RabbitMQ looks up the machine's name, which would otherwise depend on a name server.
+        (self.folder / "inetrc").write_text("{lookup, [file]}.\n")
         paths = {
             "CONFIG_FILE": "rabbitmq.conf",
             "ADVANCED_CONFIG_FILE": "advanced.config",
@@ -120,6 +128,7 @@ class RabbitMQ(Broker):
         self.environment |= {f"RABBITMQ_{name}": str(self.folder / path) for name, path in paths.items()} | {
             "ERL_EPMD_ADDRESS": "127.0.0.1",
             "ERL_EPMD_PORT": str(epmd_port),
+            "ERL_INETRC": str(self.folder / "inetrc"),
             "ERL_FLAGS": "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1} +sbwt none",
             "RABBITMQ_NODENAME": f"test{self.port}@localhost",
             "RABBITMQ_DIST_PORT": str(self.reserve()),

@@ -7,7 +7,6 @@ import sys
 from pathlib import Path
 from uuid import uuid4
 
-import kombu
 import pytest
 from redis import Redis as RedisClient
 
@@ -46,7 +45,7 @@ def queue():
 
 @pytest.fixture
 def channel(rabbitmq):
-    with kombu.Connection(rabbitmq.url) as connection:
+    with rabbitmq.connect() as connection:
         yield connection.default_channel
 
 
