@@ -46,6 +46,18 @@ def test_a_connection_that_celery_leaves_open_is_reset(site, pool, options, cele
     assert site.call("await_in_transaction") == [1, True], "a task keeps its session until it ends"
 
 
+def test_async_code_that_outlives_its_tasks_shares_one_clean_session(site, tmp_path):
+    site.start("-c 1")
+    for _ in range(6):
+        site.call("leave_coroutine")
+    site.call("add", 1, 2)  # A task's result is stored before it ends.
+    (tmp_path / "go").touch()
+    site.wait_for("late call", 6)
+
+    [session] = {each for each in site.records if each.startswith("session")}
+    assert session.endswith('"$user", public')
+
+
 def test_a_task_sends_its_successors_after_a_soft_limit_interrupts_a_query(site, app):
     site.start()
     site.send("query", "select pg_sleep(600)", "delayed", soft_time_limit=1)

@@ -293,6 +293,15 @@ def test_open_transaction_under_asyncio_run_fails_only_its_job(declare, notes, c
     assert notes() == {"second"}
 
 
+def test_nested_asyncio_run_fails_instead_of_blocking_the_shared_thread(declare, close_after, run_until_empty):
+    nested = declare(name="tests.nests", max_attempts=1)(
+        lambda: run_in_asyncio(partial(run_in_asyncio, list))
+    ).enqueue()
+    run_until_empty(concurrency=1)
+
+    assert nested.status() is JobState.DEAD
+
+
 def test_killed_connection_under_asyncio_run_is_reopened(declare, close_after, run_until_empty):
     @declare(max_attempts=1)
     def asks():

@@ -12,6 +12,7 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from functools import partial
 from queue import Empty, SimpleQueue
+from threading import Thread, current_thread
 from typing import Any
 from weakref import ref
 
@@ -153,15 +154,34 @@ class _Run:
 _run: ContextVar[_Run] = ContextVar("pgbroker_handler_run")
 
 
-class _CleanupThread(ThreadPoolExecutor):
+class OneThread(ThreadPoolExecutor):
+    """Runs the synchronous calls from ``asyncio.run()``, and refuses one that would wait for itself."""
+
+    def __init__(self) -> None:
+        super().__init__(1, "pgbroker-asyncio", self._begin)
+        self._thread: Thread | None = None
+
+    def _begin(self) -> None:
+        self._thread = current_thread()
+
+    def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
+        if current_thread() is self._thread:
+            raise RuntimeError("asyncio.run() inside sync_to_async() would deadlock. Use async_to_sync() there.")
+        return super().submit(fn, *args, **kwargs)
+
+
+class _CleanupThread(OneThread):
     """A thread that checks its connections before and after every call."""
 
     _is_used = False
-    _jobs = SharedThread[ref[_Run]](lambda run: run())
+    _jobs = SharedThread[ref[object]](lambda run: run())
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
+        return self.submit_for(_run.get(), partial(fn, *args, **kwargs))
+
+    def submit_for(self, run: object, function: Callable[[], Any]) -> Future[Any]:
         self._is_used = True
-        return super().submit(_call_and_clean_up, self._jobs, ref(_run.get(_Run())), partial(fn, *args, **kwargs))
+        return super().submit(_call_and_clean_up, self._jobs, ref(run), function)
 
     def close_connections(self) -> None:
         if self._is_used:
@@ -170,7 +190,7 @@ class _CleanupThread(ThreadPoolExecutor):
                 super().submit(_close_connections)
 
 
-def _call_and_clean_up(jobs: SharedThread[ref[_Run]], run: ref[_Run], function: Callable[[], Any]) -> Any:
+def _call_and_clean_up(jobs: SharedThread[ref[object]], run: ref[object], function: Callable[[], Any]) -> Any:
     jobs.switch_to(run)
     drop_dead_connections()
     try:
@@ -201,8 +221,13 @@ def enter_sync_context(context: ThreadSensitiveContext) -> None:
 
 
 _cleanup_context = ThreadSensitiveContext()
-_cleanup_thread = _CleanupThread(1, "pgbroker-asyncio")
+_cleanup_thread = _CleanupThread()
 assign_sync_thread(_cleanup_context, _cleanup_thread)
+
+
+def call_in_shared_thread(run: object, function: Callable[[], Any]) -> Future[Any]:
+    """Use the process's one thread for such calls. The calls for ``run`` keep their settings while it exists."""
+    return _cleanup_thread.submit_for(run, function)
 
 
 def clean_up_after_asyncio_run() -> None:

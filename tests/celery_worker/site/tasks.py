@@ -8,6 +8,7 @@ import signal
 import threading
 import time
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 
 import billiard
@@ -477,3 +478,39 @@ def await_in_transaction():
         return [len(ids), await read("select pg_advisory_unlock(67)")]
 
     return asyncio.run(work())
+
+
+@app.task(name="connect")
+def connect(config):
+    value = config.pop(next(iter(config)))
+    logging.getLogger("shop").warning("connecting with %s", value)
+    raise ValueError(f"refused {value}")
+
+
+@app.task(name="repeat_request", bind=True)
+def repeat_request(self):
+    raise ValueError(f"refused {self.request.get('authorization') or self.request.chain[0]['args'][1]}")
+
+
+@cache
+def background_loop():
+    loop = asyncio.new_event_loop()
+    threading.Thread(target=loop.run_forever, daemon=True).start()
+    return loop
+
+
+@app.task(name="leave_coroutine")
+def leave_coroutine():
+    @sync_to_async
+    def change():
+        query = "select current_setting('search_path'), set_config('search_path', 'acme', false), pg_backend_pid()"
+        path, _, session = connection.cursor().execute(query).fetchone()
+        record(f"session {session} {path}")
+        record("late call")
+
+    async def work():
+        while not (FOLDER / "go").exists():
+            await asyncio.sleep(0.02)
+        await change()
+
+    asyncio.run_coroutine_threadsafe(work(), background_loop())
