@@ -80,7 +80,7 @@ def move_out(move: Move, broker: Destination) -> None:
         for alias in aliases:
             _reclaim(move, alias)
         found = {alias: _find_movable(move, alias).aggregate(n=Count("pk"), last=Max("pk")) for alias in aliases}
-        move.total = sum(each["n"] for each in found.values())
+        move.total = move.moved + sum(each["n"] for each in found.values())
         for alias in aliases:
             _move_jobs(move, target, _find_movable(move, alias), found[alias]["last"] or 0, postponed)
         _move_postponed(move, target, postponed)
