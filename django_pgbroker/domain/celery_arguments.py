@@ -26,6 +26,9 @@ OWN_REPRS = "own_reprs"
 #: The last key of an envelope instead, if neither the call nor a later step has such a repr. The search looks for it.
 REPRS_OK = "reprs_ok"
 
+#: The message property that takes the envelope's mark to the task's process: the names of the caller's own reprs.
+OWN_REPRS_PROPERTY = "pgbroker_own_reprs"
+
 _JSON = "application/json"
 
 #: A project that sends a format has its library.
@@ -137,16 +140,16 @@ def _expand(call: Call, offset: int | None, reprs: dict[str, Any]) -> Iterator[C
     """``offset`` and ``reprs`` are those of the signatures among the call's arguments."""
     yield call
     match call.task, call.kwargs:
-        case "celery.map" | "celery.starmap" | "celery.chunks", {"task": {"task": name}, "it": list(items)}:
+        case "celery.map" | "celery.starmap" | "celery.chunks", {"task": {"task": name}, "it": [*items]}:
             for item in items:
-                is_spread = call.task != "celery.map" and isinstance(item, list)
+                is_spread = call.task != "celery.map" and isinstance(item, list | tuple)
                 yield Call(str(name), item if is_spread else [item], {})
     yield from _find_signatures([*call.args, call.kwargs], offset, reprs)
 
 
 def _find_signatures(value: object, offset: int | None, reprs: dict[str, Any]) -> Iterator[Call]:
     match value:
-        case {"task": str(task), "args": list(args), "kwargs": dict(kwargs), **rest}:
+        case {"task": str(task), "args": list() | tuple() as args, "kwargs": dict(kwargs), **rest}:
             own = 0 if rest.get("immutable") else offset
             is_canvas = rest.get("subtask_type") in ("chain", "group", "chord")
             # A canvas passes what it receives, and its own arguments and options, on to its members.
@@ -158,7 +161,7 @@ def _find_signatures(value: object, offset: int | None, reprs: dict[str, Any]) -
         case dict():
             for key, each in value.items():
                 yield from _find_signatures(each, _ERRBACK_OFFSET if key in _ERRBACK_KEYS else offset, reprs)
-        case list():
+        case list() | tuple():
             for each in value:
                 yield from _find_signatures(each, offset, reprs)
 

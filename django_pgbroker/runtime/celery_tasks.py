@@ -3,7 +3,13 @@
 from typing import Any
 
 from django_pgbroker.domain.celery_arguments import Call
-from django_pgbroker.runtime.lifecycle import beat_call_wanted, task_parameters_wanted
+from django_pgbroker.runtime.lifecycle import beat_call_wanted, task_names_wanted, task_parameters_wanted
+
+
+def list_task_names() -> list[str]:
+    """Return the tasks whose parameters are known. This imports the task modules."""
+    replies: list[Any] = task_names_wanted.send(None)
+    return [name for _, names in replies for name in names]
 
 
 def find_parameters(task: str, *, only_certain: bool = False) -> tuple[str, ...]:

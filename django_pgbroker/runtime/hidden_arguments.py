@@ -19,6 +19,8 @@ from django_pgbroker.lazy import lazy_function
 
 _read_task = lazy_function("django_pgbroker.domain.celery_credentials.TaskCredentials")
 _edit_task = lazy_function("django_pgbroker.domain.celery_edits.edit_task")
+_read_outbox_task = lazy_function("django_pgbroker.domain.celery_outbox.read_task")
+_write_outbox_task = lazy_function("django_pgbroker.domain.celery_outbox.write_task")
 _list_parameters = lazy_function("django_pgbroker.runtime.celery_tasks.find_parameters")
 
 
@@ -34,10 +36,19 @@ def _is_task(stored: Any) -> bool:
     return isinstance(stored, Mapping) and "task_id" in stored and ("body" in stored or "envelope" in stored)
 
 
+def find_task(stored: Any) -> Any:
+    """Return the Celery task that a job runs or delivers, in its stored form, or ``None``."""
+    if isinstance(stored, Mapping) and "message_id" in stored:
+        return _read_outbox_task(stored.get("payload"))
+    return stored if _is_task(stored) else None
+
+
 def hide_arguments(stored: Any, declared: Collection[str] = ()) -> Any:
     """Return stored arguments with ``REDACTED`` for each hidden value. Accepts any JSON."""
     stored = redact_stored(stored, declared)
-    return hide_credentials(_read_task(stored, find_parameters).hide() if _is_task(stored) else stored)
+    if (task := find_task(stored)) and (shown := _read_task(task, find_parameters).hide()) is not task:
+        stored = shown if task is stored else {**stored, "payload": _write_outbox_task(stored["payload"], shown)}
+    return hide_credentials(stored)
 
 
 def find_hidden(stored: Any, declared: Collection[str] = ()) -> Iterator[tuple[Path, Any]]:
@@ -47,8 +58,8 @@ def find_hidden(stored: Any, declared: Collection[str] = ()) -> Iterator[tuple[P
         yield from (((name,), values[name]) for name in sorted(declared) if name in values)
         values = {name: value for name, value in values.items() if name not in declared}
     yield from find_credentials(values)
-    if _is_task(values):
-        yield from _read_task(values, find_parameters).find()
+    if task := find_task(values):
+        yield from _read_task(task, find_parameters).find()
 
 
 def keep_hidden(given: Mapping[str, Any], former: Any, declared: Collection[str]) -> Mapping[str, Any]:

@@ -31,6 +31,9 @@ waiting_jobs_cancelled = Signal()
 #: Passes ``using``, after ``migrate`` or a worker has created the rows of the declared queues.
 names_declared = Signal()
 
+#: A receiver returns the names of the project's Celery tasks, on any broker.
+task_names_wanted = Signal()
+
 #: Passes the name of a Celery ``task``. A receiver returns the names of its positional parameters.
 task_parameters_wanted = Signal()
 

@@ -22,6 +22,25 @@ def test_a_credential_is_redacted_in_errors_and_log_lines(site):
     assert "signing in with [redacted]" in worker.output
 
 
+@pytest.mark.expects_errors("connect", "repeat_request", "starmap")
+@pytest.mark.parametrize("pool", ["prefork", "threads"])
+def test_each_part_of_a_message_is_redacted_even_if_the_task_removes_it(site, pool):
+    secret = "hunter2-" * 2
+    step = site.app.signature("sign_in", ["alice", secret], immutable=True)
+    results = [
+        site.send("connect", {"password": secret}),
+        site.send("connect", {"card": secret}, argsrepr="(hidden)"),
+        site.send("repeat_request", headers={"authorization": secret}),
+        site.send("repeat_request", chain=[step]),
+        site.send("celery.starmap", kwargs={"task": site.app.signature("sign_in"), "it": [["alice", secret]]}),
+    ]
+    worker = site.start(f"-P {pool} -l DEBUG")
+
+    assert [final_state(each) for each in results] == [JobState.DEAD] * 5
+    assert Execution.objects.filter(error_message="refused [redacted]").count() == 5
+    assert secret not in f"{list(Execution.objects.values())}{worker.output}"
+
+
 def test_a_default_repr_hides_nothing_where_it_differs_from_the_body(site):
     result = site.send("fail", {i: str(i) for i in range(150)})
     site.start()

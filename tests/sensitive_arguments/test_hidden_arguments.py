@@ -20,7 +20,7 @@ from django.utils.log import AdminEmailHandler
 from sentry_sdk.integrations.logging import BreadcrumbHandler, EventHandler
 
 import django_pgbroker as broker
-from django_pgbroker import Concurrency, JobLogHandler, current_job, job
+from django_pgbroker import Concurrency, JobLogHandler, current_job, job, outbox
 from django_pgbroker.admin.actions.confirmation import CONFIRMED
 from django_pgbroker.backend.handler import report_failure
 from django_pgbroker.contrib.sentry import integration
@@ -473,6 +473,64 @@ def test_each_part_of_a_celery_message_is_hidden(app, admin_client, send):
     assert all(reveal_job(pk, actor="ops", reason="ticket") for pk in ids)
 
 
+@pytest.mark.parametrize(
+    "send",
+    [
+        lambda first, step: step.delay("alice", MARKER),
+        lambda first, step: step.delay("alice", password=MARKER),
+        lambda first, step: first.apply_async([MARKER], argsrepr="(hidden)"),
+        lambda first, step: first.apply_async(link=step.s(MARKER)),
+        lambda first, step: first.apply_async(headers={"Authorization": MARKER}),
+        lambda first, step: step.apply_async(["alice", MARKER], compression="gzip"),
+        lambda first, step: first.apply_async(link=step.s(MARKER), serializer="pickle"),
+        lambda first, step: outbox.publish("relay", {"task": step.name, "args": ["alice", MARKER]}),
+        lambda first, step: outbox.publish(
+            "relay", {"task": first.name, "kwargs": json.loads(json.dumps({"b": step.s(MARKER)}))}
+        ),
+    ],
+)
+def test_a_celery_task_in_the_outbox_is_hidden(app, admin_client, configure, send):
+    configure(OUTBOX={"relay": {"url": "redis://127.0.0.1:1", "celery": True}}, CELERY_BROKERS={"*": "relay"})
+    app.conf.accept_content = ["json", "pickle"]
+    first = declare(app, name="shop.first")(lambda callback=None: None)
+    send(first, declare(app, name="shop.step")(lambda user, password: None))
+    pk, stored = JobPayload.objects.values_list("pk", "arguments").get()
+
+    shown = [admin_client.get(page).text for page in (list_url("job"), detail_url("job", pk))]
+    shown += [arguments := jobs("show", str(pk), "--json").json["arguments"]]
+    assert (
+        MARKER[:4] in str(shown),
+        '"base64' in str(shown),
+    ) == (False, False)
+    assert (search(MARKER[:4]), search(stored["payload"]["task"])) == (set(), {pk})
+    assert f"job/{pk}/reveal/" in shown[1]
+    assert reveal_job(pk, actor="ops", reason="ticket")
+    broker.clone_job(pk, arguments=arguments, actor="ops")
+    assert [each.arguments["payload"] for each in JobPayload.objects.all()] == [stored["payload"]] * 2
+
+
+def test_a_task_of_an_app_on_another_broker_is_not_found_and_keeps_its_value(app, configure):
+    app.conf.broker_url = "redis://127.0.0.1:1"
+    configure(OUTBOX={"relay": {"url": app.conf.broker_url, "celery": True}})
+    declare(app, name="shop.step")(lambda user, password: None)
+    pk = outbox.publish("relay", {"task": "shop.step", "args": ["alice", MARKER]}).id
+    shown = jobs("show", str(pk), "--json").json["arguments"]
+    shown["payload"]["args"][0] = "bob"
+
+    assert search(MARKER[:4]) == set()
+    with pytest.raises(PgbrokerError, match="no stored value"):
+        broker.edit_job(pk, shown, actor="ops")
+
+
+def test_a_pickled_task_that_removes_its_credential_is_redacted(app):
+    app.conf.accept_content = ["json", "pickle"]
+    task = declare(app, name="shop.connect")(lambda config: leak(config.pop("token")))
+    task.apply_async([{"note": "x " * 1000, "token": MARKER}], serializer="pickle")
+    run_jobs(raise_errors=False)
+
+    assert ArchivedJob.objects.get().error_message == "refused [redacted]"
+
+
 def test_sentry_needs_no_integration_for_an_exception_that_is_captured_directly(sentry):
     @job("shop.captures", max_attempts=1)
     def captures(password):
@@ -500,8 +558,9 @@ def test_the_arguments_that_sentry_adds_for_a_celery_task_are_hidden(app, sentry
         with sentry_sdk.isolation_scope() as scope:
             scope.add_event_processor(lambda event, _: {**event, "extra": {"celery-job": {"args": [MARKER]}}})
             run_jobs()
+            sentry_sdk.capture_message("Like the task's transaction, this follows task_postrun.")
 
-    assert [each["extra"]["celery-job"]["args"] for each in sentry.events] == [["[redacted]"]] * 2
+    assert [each["extra"]["celery-job"]["args"] for each in sentry.events] == [["[redacted]"]] * 4
 
 
 def test_a_task_that_its_job_does_not_await_reports_no_secret(sentry, run_until_empty):

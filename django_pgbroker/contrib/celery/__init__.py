@@ -33,6 +33,7 @@ from django_pgbroker.registry import registry
 from django_pgbroker.runtime.lifecycle import (
     beat_call_wanted,
     names_declared,
+    task_names_wanted,
     task_parameters_wanted,
     waiting_jobs_cancelled,
     worker_event,
@@ -50,6 +51,7 @@ _declare_default_name = lazy_function(f"{__name__}.queues.declare_default_name")
 _find_beat_call = lazy_function(f"{__name__}.beat.find_call")
 _guard_results = lazy_function(f"{__name__}.uncommitted.guard_results")
 _list_parameters = lazy_function(f"{__name__}.parameters.list_parameters")
+_list_task_names = lazy_function(f"{__name__}.parameters.list_task_names")
 _on_worker_event = lazy_function(f"{__name__}.worker_signals.send_worker_signals")
 _prepare_celery_worker = lazy_function(f"{__name__}.brokers.prepare_celery_worker")
 _protect_forks = lazy_function("django_pgbroker.runtime.db.forks.protect_forks")
@@ -66,6 +68,7 @@ def install() -> None:
     register(_check_beat, "pgbroker_beat", deploy=True)
     waiting_jobs_cancelled.connect(_on_cancelled)
     names_declared.connect(_on_names_declared)
+    task_names_wanted.connect(_on_task_names_wanted)
     task_parameters_wanted.connect(_on_parameters_wanted)
     beat_call_wanted.connect(_on_beat_call_wanted)
     signals.beat_init.connect(_on_beat_init)
@@ -102,6 +105,10 @@ def _on_cancelled(jobs: list[Any], using: str, **_: Any) -> None:
 def _on_names_declared(using: str, **_: Any) -> None:
     if list_apps():
         _declare_default_name(using)
+
+
+def _on_task_names_wanted(**_: Any) -> Any:
+    return _list_task_names() if list_all_apps() or is_in_settings() else []
 
 
 def _on_parameters_wanted(task: str, only_certain: bool, **_: Any) -> Any:

@@ -1,7 +1,8 @@
 """Follow a task through the main process of Celery's worker, on any broker, and report exactly one outcome."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from billiard.einfo import ExceptionWithTraceback
@@ -13,10 +14,10 @@ from django.db import DEFAULT_DB_ALIAS, Error
 
 from django_pgbroker.contrib.celery.consumer.link import Finished
 from django_pgbroker.contrib.celery.consumer.prefork import PreforkTask, Whereabouts
-from django_pgbroker.contrib.celery.hidden_arguments import read_call, watch_call
+from django_pgbroker.contrib.celery.hidden_arguments import list_request_texts
 from django_pgbroker.contrib.celery.names import job_type_name
 from django_pgbroker.contrib.celery.receivers import REPORT, describe_failure
-from django_pgbroker.contrib.celery.reporting import find_state
+from django_pgbroker.contrib.celery.reporting import find_state, read_context
 from django_pgbroker.domain.attempt_results import TIMED_OUT, WORKER_LOST, record_without_exception
 from django_pgbroker.domain.failures.tracebacks import quote_error
 from django_pgbroker.domain.redaction import Secrets
@@ -25,6 +26,13 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.runtime.redaction import redact_log_records, redacting
 
 _WRAPPED = ("execute_using_pool", "terminate", "on_success", "on_failure", "on_timeout", "on_reject")
+
+
+def _list_texts(request: Any) -> Iterator[str]:
+    """A pool with threads puts the task's own copy of the arguments, which it can change, into ``request_dict``."""
+    is_protocol_1 = isinstance(request.message.payload, dict)
+    fields = request.request_dict if is_protocol_1 else read_context(request)
+    return list_request_texts(request.type, {**fields, "args": request.args, "kwargs": request.kwargs})
 
 
 class Attempt:
@@ -37,7 +45,7 @@ class Attempt:
         #: If set, this is the outcome. Celery then stores no state, because another worker may be running the task.
         self.given_up: Finished | None = None
         self._reports = [report]
-        self._secrets = watch_call(Secrets(), read_call(request.type, request))
+        self._secrets = Secrets(partial(_list_texts, request))
         self._is_requeued = self._is_revoked = self._is_exit_reported = False
         self._prefork_task: PreforkTask | None = None
         self._celerys = {name: getattr(request, name) for name in _WRAPPED}
@@ -47,8 +55,10 @@ class Attempt:
     def execute_using_pool(self, pool: Any, **options: Any) -> Any:
         """If an exception escapes from Celery's tracer, a pool in this process calls nothing back."""
         self.is_dispatched = True
+        redact_log_records()  # At the level DEBUG, the pool logs the message.
         try:
-            running = self._celerys["execute_using_pool"](pool, **options)
+            with redacting(self._secrets):
+                running = self._celerys["execute_using_pool"](pool, **options)
         except TaskRevokedError:  # task_revoked reports it.
             raise
         except Exception as error:

@@ -17,7 +17,7 @@ from django_pgbroker.contrib.celery.connections import (
     run_outside_transaction,
     use_database,
 )
-from django_pgbroker.contrib.celery.hidden_arguments import read_call, watch_call
+from django_pgbroker.contrib.celery.hidden_arguments import read_call, watch_request
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import node_name
 from django_pgbroker.contrib.celery.publishing import hold_message, publish, running_call
@@ -52,9 +52,9 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
         return sent
     _prepare_process(task.app)
     request = _receive(ctx, task, message)
-    call = read_call(request.type, request)
+    call = read_call(request.type, context := read_context(request))
     if (secrets := active_secrets.get()) is not None:
-        watch_call(secrets, call)
+        watch_request(secrets, request.type, context)  # The stored message isn't a retry's, and a pickle isn't read.
     successors: list[TaskMessage] = []
     is_next = partial(is_next_attempt, ctx._claim, list_job_options(message), message.headers["retries"])
     is_saved = False

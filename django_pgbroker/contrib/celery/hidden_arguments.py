@@ -1,14 +1,15 @@
 """Keep a task's credentials out of its errors and of Celery's own log records."""
 
 import logging
-from collections.abc import Iterator
-from functools import partial
+import pickle
+from collections.abc import Iterator, Mapping
+from itertools import chain
 from typing import Any
 
-from django_pgbroker.contrib.celery.reprs import OWN_REPRS_PROPERTY
-from django_pgbroker.domain.celery_arguments import EMPTY_REPRS, Call
+from django_pgbroker.domain.celery_arguments import EMPTY_REPRS, OWN_REPRS_PROPERTY, Body, Call, list_calls
 from django_pgbroker.domain.celery_credentials import find_in_call, hide_reprs
 from django_pgbroker.domain.celery_reprs import guess_own_reprs, pick_own_reprs
+from django_pgbroker.domain.credentials import find_credentials
 from django_pgbroker.domain.redaction import Secrets, active_secrets
 from django_pgbroker.domain.sensitive import list_texts
 from django_pgbroker.runtime.hidden_arguments import find_parameters
@@ -17,25 +18,39 @@ from django_pgbroker.runtime.redaction import redact_fields
 #: These loggers add the reprs of a task's arguments, and its traceback, to their records as ``data``.
 _LOGGERS = ("celery.app.trace", "celery.worker.strategy")
 
+_LATER_STEPS = ("callbacks", "errbacks", "chain", "chord")
 
-def read_call(task: str, request: Any) -> Call:
-    """Return the call of a ``Request`` or a ``Context``. Do so before the task runs, which can change its arguments."""
-    args, kwargs = request.args or (), request.kwargs or {}
-    reprs = {name: getattr(request, name, None) for name in EMPTY_REPRS}
-    properties = getattr(request, "request_dict", request).get("properties") or {}
+
+def read_call(task: str, request: Mapping[str, Any]) -> Call:
+    """Return the call in the fields of a task's ``self.request``. Do so before the task can change its arguments."""
+    args, kwargs = request.get("args") or (), request.get("kwargs") or {}
+    reprs = {name: request.get(name) for name in EMPTY_REPRS}
+    properties = request.get("properties") or {}
     if not isinstance(own := properties.get(OWN_REPRS_PROPERTY), list):
         own = guess_own_reprs(reprs, properties, args, kwargs)
     return Call(task, args, kwargs, 0, **pick_own_reprs(reprs, own))
 
 
-def watch_call(secrets: Secrets, call: Call) -> Secrets:
-    """Add the credentials of a decoded call. The stored message lacks those of a retry, and a pickle isn't read."""
-    secrets.add_later(partial(_list_texts, call))
+def watch_request(secrets: Secrets, task: str, request: Mapping[str, Any]) -> Secrets:
+    """Add the credentials of a task that is about to run, and may then remove them from its arguments.
+
+    Most tasks never need them, and a copy costs less than the search.
+    """
+    try:
+        copy = pickle.dumps(request)
+    except Exception:  # A project's own serializer can return any object.
+        secrets.add(list_request_texts(task, request))
+    else:
+        secrets.add_later(lambda: list_request_texts(task, pickle.loads(copy)))  # noqa: S301
     return secrets
 
 
-def _list_texts(call: Call) -> Iterator[str]:
-    for _, value in find_in_call(call, find_parameters):
+def list_request_texts(task: str, request: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the credentials of a task's own call, of the calls that it carries, and of its headers."""
+    own = read_call(task, request)
+    body = Body(list(own.args), dict(own.kwargs), {name: request.get(name) for name in _LATER_STEPS})
+    found = [find_in_call(call, find_parameters) for call in list_calls(task, body, own._asdict())]
+    for _, value in chain(*found, find_credentials(request)):
         yield from list_texts(value)
 
 

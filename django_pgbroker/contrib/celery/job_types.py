@@ -180,7 +180,6 @@ def _make_handler(task: Any) -> Callable[..., Any]:
     if task is not None:  # For the admin, and so that the task's own loggers count as the job's.
         handler.__module__, handler.__doc__ = task.__module__, task.__doc__
         handler.__name__ = handler.__qualname__ = task.__name__
-        vars(handler)["task_name"] = task.name  # The job type's name can't have every character.
     return handler
 
 

@@ -15,8 +15,7 @@ from kombu.utils import json as kombu_json
 
 from django_pgbroker.contrib.celery.app import get_app, read_setting
 from django_pgbroker.contrib.celery.names import node_name
-from django_pgbroker.contrib.celery.reprs import OWN_REPRS_PROPERTY
-from django_pgbroker.domain.celery_arguments import EMPTY_REPRS, load_json
+from django_pgbroker.domain.celery_arguments import EMPTY_REPRS, OWN_REPRS_PROPERTY, load_json
 from django_pgbroker.domain.celery_reprs import guess_own_reprs, read_mark, write_mark
 
 _DEFAULT_FORMAT = {"content_type": "application/json", "content_encoding": "utf-8", "is_base64": False}

@@ -2,6 +2,7 @@
 
 import inspect
 from collections.abc import Iterable
+from contextlib import suppress
 from itertools import takewhile
 from typing import Any
 
@@ -10,12 +11,24 @@ from django_pgbroker.contrib.celery.job_types import import_tasks
 from django_pgbroker.domain.wrappers import find_parameters, inspect_signature
 
 
+def list_task_names() -> list[str]:
+    """If a task module can't be imported, return the tasks that have been."""
+    with suppress(Exception):
+        for app in _list_apps():
+            import_tasks(app)
+    return [name for app in list_all_apps() for name in app.tasks]
+
+
+def _list_apps() -> list[Any]:
+    return list(dict.fromkeys(filter(None, [find_app(), *list_all_apps()])))
+
+
 def list_parameters(task_name: str, *, only_certain: bool = False) -> tuple[str, ...]:
     """``send_task()`` can name a task that this project doesn't have, whose parameters are unknown.
 
     With ``only_certain``, the names end at the first position that a decorator may change.
     """
-    for app in filter(None, [find_app(), *list_all_apps()]):
+    for app in _list_apps():
         if task_name not in app.tasks:
             import_tasks(app)
         if task := app.tasks.get(task_name):

@@ -19,10 +19,9 @@ from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import make_key, queue_name, task_tag
 from django_pgbroker.contrib.celery.priorities import to_job_priority
 from django_pgbroker.contrib.celery.queues import find_job_queue, load_default_name, own_queue
-from django_pgbroker.contrib.celery.reprs import OWN_REPRS_PROPERTY
 from django_pgbroker.contrib.celery.setting_names import spell
 from django_pgbroker.contrib.celery.uncommitted import remember_until_commit
-from django_pgbroker.domain.celery_arguments import EMPTY_REPRS, Call
+from django_pgbroker.domain.celery_arguments import EMPTY_REPRS, OWN_REPRS_PROPERTY, Call
 from django_pgbroker.domain.celery_reprs import find_masked
 from django_pgbroker.domain.destinations import DIRECT
 from django_pgbroker.domain.internal_headers import CELERY_HEADER, STRICT_HEADER

@@ -13,7 +13,7 @@ from celery.exceptions import Ignore
 
 from django_pgbroker.contrib.celery.connections import run_outside_transaction
 from django_pgbroker.contrib.celery.consumer.link import Finished
-from django_pgbroker.contrib.celery.hidden_arguments import filter_celerys_records, read_call, watch_call
+from django_pgbroker.contrib.celery.hidden_arguments import filter_celerys_records, read_call, watch_request
 from django_pgbroker.contrib.celery.job_types import NO_RETRY_REASON
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.publishing import deferred_messages, hold_message, publish, running_call
@@ -111,10 +111,9 @@ def _enter(task: Any, **_: Any) -> None:
     if _running.get() is None and task.request.properties:  # An eager task has none.
         _running.set(running := _RunningTask(task.request))
         deferred_messages.set([])
+        running_call.set(read_call(task.name, vars(task.request)))
+        active_secrets.set(watch_request(find_secrets(None), task.name, vars(task.request)))
         redact_log_records()
-        secrets = find_secrets(running.claim.arguments if running.claim else None)
-        running_call.set(call := read_call(task.name, task.request))
-        active_secrets.set(watch_call(secrets, call))
         if running.claim:
             hold_message.set(running.hold)
             enter_job(running.claim)

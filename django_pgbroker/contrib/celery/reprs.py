@@ -7,9 +7,7 @@ from typing import Any
 from celery.utils.imports import symbol_by_name
 
 from django_pgbroker.contrib.celery.app import get_app
-
-#: The message property that takes the envelope's mark to the task's process: the names of the caller's own reprs.
-OWN_REPRS_PROPERTY = "pgbroker_own_reprs"
+from django_pgbroker.domain.celery_arguments import OWN_REPRS_PROPERTY
 
 #: Until a message reaches the transport, this property identifies each default repr. The option ``headers`` and
 #: a receiver of ``before_task_publish`` can still replace one.

@@ -62,9 +62,9 @@ def filter_event(event: Event, hint: Hint) -> Event | None:
     return event
 
 
-def hide_secrets(event: Event, _: Hint | None) -> Event:
+def hide_secrets(event: Event, _: Hint | None, secrets: Secrets | None = None) -> Event:
     """Process every event without the integration. Sentry's own for Celery reports a task's real exception."""
-    if secrets := active_secrets.get():
+    if secrets := active_secrets.get() or secrets:
         scrub(event, secrets, keeps_variables=False)
     return event
 

@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Iterable
+from functools import partial
 
 import sentry_sdk
 from sentry_sdk.integrations import Integration
@@ -9,6 +10,7 @@ from sentry_sdk.scope import global_event_processors
 
 from django_pgbroker.contrib.sentry.events import Event, Hint, filter_event, hide_secrets
 from django_pgbroker.contrib.sentry.tracer import Options, SentryTracer
+from django_pgbroker.domain.redaction import active_secrets
 from django_pgbroker.runtime.tracing import tracer_finders
 
 
@@ -65,10 +67,14 @@ def protect_events() -> None:
 
 
 def _protect_task(**_: object) -> None:
-    """Sentry gives each Celery task a scope, whose processor adds the arguments after the global ones have run."""
+    """Sentry gives each Celery task a scope, whose processor adds the arguments after the global ones have run.
+
+    It finishes the task's transaction after ``task_postrun``, when no secrets are active.
+    """
     task = sys.modules["celery"].current_task
     if task and not task.request.is_eager and sentry_sdk.get_client().get_integration("celery"):
-        sentry_sdk.get_isolation_scope().add_event_processor(hide_secrets)  # type: ignore[arg-type]
+        processor = partial(hide_secrets, secrets=active_secrets.get())
+        sentry_sdk.get_isolation_scope().add_event_processor(processor)  # type: ignore[arg-type]
 
 
 def _find_tracer() -> SentryTracer | None:

@@ -1,11 +1,11 @@
 """Find the arguments inside a job that carries a message: a Celery task, or an outbox message."""
 
-from base64 import b64encode
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from typing import Any
 
 from django_pgbroker.domain.celery_arguments import Body, Call, decode_body, list_calls, load_json, read_reprs
+from django_pgbroker.domain.celery_outbox import read_task
 from django_pgbroker.domain.errors import InvalidPayload
 
 #: Every such job has one of these arguments. They are short, so they also stay in the row of a payload file.
@@ -32,10 +32,8 @@ def find_calls(arguments: object, *, with_reprs: bool = False) -> Iterator[Call]
     match arguments, find_payload(arguments):
         case {"task_id": _, "body": body, "envelope": str(text)}, _:
             envelope = _load_envelope(text)
-        case _, {"message": str(text), "queue": _, "declaration": _}:
-            envelope = _load_envelope(text)
-            if isinstance(body := envelope.get("body"), bytes):
-                envelope["is_base64"], body = True, b64encode(body)
+        case _, {"message": _} as payload if stored := read_task(payload):
+            body, envelope = stored["body"], _load_envelope(stored["envelope"])
         case _, {"task": str(task), **rest} if rest.keys() <= {"args", "kwargs"}:
             args, kwargs = rest.get("args", []), rest.get("kwargs", {})
             if isinstance(args, list) and isinstance(kwargs, dict):

@@ -16,7 +16,7 @@ from django_pgbroker.operations.actions.runner import performing
 from django_pgbroker.operations.actors import ActorLike, read_actor
 from django_pgbroker.operations.queries.job_detail import find_job, find_payload
 from django_pgbroker.runtime.encryption import decrypt_arguments, find_sensitive
-from django_pgbroker.runtime.hidden_arguments import find_hidden, hide_arguments
+from django_pgbroker.runtime.hidden_arguments import find_hidden, find_task, hide_arguments
 from django_pgbroker.runtime.payloads import read_payload
 
 
@@ -35,8 +35,8 @@ def reveal_job(
         declared = {*find_sensitive(job.job_type.name), *list_sensitive(stored)}
         stored = decrypt_arguments(stored, job.tenant.name)
         values = _by_label(find_hidden(stored, declared))
-        if isinstance(shown := hide_arguments(stored), dict) and is_redacted(shown.get("body")):
-            values.setdefault("body", stored["body"])  # An encoded Celery task is hidden as a whole.
+        if (shown := find_task(hide_arguments(stored))) and is_redacted(shown.get("body")):
+            values.setdefault("body", find_task(stored)["body"])  # An encoded Celery task is hidden as a whole.
         if not values:
             raise ActionRefused(f"Job {job.pk} has no hidden arguments.")
         after = {"revealed": list(values)}

@@ -9,7 +9,7 @@ from django.db.models import BooleanField, Func
 from django_pgbroker.domain.celery_arguments import REPRS_OK
 from django_pgbroker.domain.credentials import LABEL_PATTERN, NAME_PATTERN, is_credential_name
 from django_pgbroker.domain.job_search import Term
-from django_pgbroker.registry import registry
+from django_pgbroker.runtime.celery_tasks import list_task_names
 from django_pgbroker.runtime.hidden_arguments import find_parameters
 
 #: A credential in JSON text. The end of a list or an object is unknown, so it takes the rest.
@@ -19,7 +19,7 @@ _IN_JSON = rf"""{LABEL_PATTERN}(?:"(?:\\.|[^"\\])*"|[0-9NI-][^,}}]*|[[{{].*)"""
 _MATCH = """
     CASE WHEN jsonb_path_match({arguments}, {path}::jsonpath) THEN (
         SELECT {closer_look} FROM (SELECT {arguments} AS stored OFFSET 0) AS job,
-        LATERAL (SELECT CASE WHEN {is_task} THEN {task} ELSE stored END AS public) AS cut
+        LATERAL (SELECT CASE WHEN {is_task} THEN {task} ELSE {other} END AS public) AS cut
     ) ELSE false END
 """
 
@@ -42,6 +42,14 @@ _TASK = """
             WHEN jsonb_typeof(stored -> 'body') <> 'string' THEN jsonb_build_object('body', stored -> 'body')
             ELSE jsonb_build_object('body', regexp_replace(stored ->> 'body', {in_json}, chr(1), 'gi')) END
     END
+"""
+
+#: In the outbox, a message that Celery has built is JSON text twice over, so it is left out as a whole.
+_OTHER = """
+    CASE WHEN NOT stored ? 'message_id' OR jsonb_typeof(stored -> 'payload') IS DISTINCT FROM 'object' THEN stored
+    WHEN stored -> 'payload' ?& '{message,queue,declaration}' THEN stored #- '{payload,message}'
+    WHEN (stored -> 'payload')::text ~ {by_position} THEN stored #- '{payload,args}' #- '{payload,kwargs}'
+    ELSE stored END
 """
 
 #: The path of ``key=value`` leaves out credentials itself.
@@ -73,7 +81,9 @@ class ArgumentsMatch(Func):
     def __init__(self, arguments: Func, term: Term) -> None:
         super().__init__(arguments)
         self._template = _MATCH.replace("{closer_look}", _UNDER_KEY if term.key else _ANYWHERE)
-        self._template = self._template.replace("{is_task}", _IS_TASK).replace("{task}", _TASK)
+        self._template = (
+            self._template.replace("{is_task}", _IS_TASK).replace("{task}", _TASK).replace("{other}", _OTHER)
+        )
         self._values = {
             "path": term.json_path,
             "name": NAME_PATTERN,
@@ -94,5 +104,4 @@ class ArgumentsMatch(Func):
 
 def _list_tasks_with_credentials() -> list[str]:
     """Return the names of the Celery tasks that can take a credential by position."""
-    names = (getattr(each.handler, "task_name", each.name) for each in registry.all() if each.is_celery_task)
-    return [name for name in names if any(map(is_credential_name, find_parameters(name)))]
+    return [name for name in list_task_names() if any(map(is_credential_name, find_parameters(name)))]
