@@ -78,6 +78,18 @@ def test_an_expected_error_is_a_dead_letter_if_the_retries_run_out(fleet):
     assert DeadLetter.objects.get().id == job_of(result).id
 
 
+@pytest.mark.expects_errors("ValueError", "sign_in", "unregistered", "KeyError")
+def test_credentials_are_hidden_without_recording(redis, make_fleet):
+    fleet, secret = make_fleet(redis.url, CELERY_RECORD=False), "hunter2-" * 2
+    worker = fleet.start()
+    fleet.send("unknown", kwargs={"password": secret})
+    fleet.send("sign_in", "alice", secret)
+    wait_until(lambda: worker.has_logged("raised unexpected"), "the task fails")
+    fleet.stop()
+
+    assert [each in worker.output for each in (secret, "refused [redacted]", "unregistered")] == [False, True, True]
+
+
 @pytest.mark.expects_errors("KeyError", "OSError")
 def test_two_workers_record_outcomes_and_redrive_to_the_broker(broker, site, make_fleet):
     fleet = make_fleet(broker.url)

@@ -23,7 +23,7 @@ import django_pgbroker as broker
 from django_pgbroker import Concurrency, JobLogHandler, current_job, job, outbox
 from django_pgbroker.admin.actions.confirmation import CONFIRMED
 from django_pgbroker.backend.handler import report_failure
-from django_pgbroker.contrib.sentry import integration
+from django_pgbroker.contrib.sentry import integration, spans
 from django_pgbroker.domain.credentials import find_credentials, hide_in_repr, keep_credentials
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.models import ArchivedJob, AuditEntry, ErrorGroup, Execution, Job, JobLog, JobPayload, Limit
@@ -493,7 +493,7 @@ def test_a_celery_task_in_the_outbox_is_hidden(app, admin_client, configure, sen
     configure(OUTBOX={"relay": {"url": "redis://127.0.0.1:1", "celery": True}}, CELERY_BROKERS={"*": "relay"})
     app.conf.accept_content = ["json", "pickle"]
     first = declare(app, name="shop.first")(lambda callback=None: None)
-    send(first, declare(app, name="shop.step")(lambda user, password: None))
+    sent = send(first, declare(app, name="shop.step")(lambda user, password: None))
     pk, stored = JobPayload.objects.values_list("pk", "arguments").get()
 
     shown = [admin_client.get(page).text for page in (list_url("job"), detail_url("job", pk))]
@@ -503,6 +503,7 @@ def test_a_celery_task_in_the_outbox_is_hidden(app, admin_client, configure, sen
         '"base64' in str(shown),
     ) == (False, False)
     assert (search(MARKER[:4]), search(stored["payload"]["task"])) == (set(), {pk})
+    assert search(str(sent.id)) == {pk}
     assert f"job/{pk}/reveal/" in shown[1]
     assert reveal_job(pk, actor="ops", reason="ticket")
     broker.clone_job(pk, arguments=arguments, actor="ops")
@@ -561,6 +562,28 @@ def test_the_arguments_that_sentry_adds_for_a_celery_task_are_hidden(app, sentry
             sentry_sdk.capture_message("Like the task's transaction, this follows task_postrun.")
 
     assert [each["extra"]["celery-job"]["args"] for each in sentry.events] == [["[redacted]"]] * 4
+
+
+def test_a_celery_task_with_a_credential_sends_no_child_spans(app, sentry, monkeypatch):
+    """Sentry's integration for Celery starts a root span in a new scope, before ``task_prerun``."""
+    client = sentry_sdk.get_client()
+    monkeypatch.setitem(client.integrations, "celery", object())
+    monkeypatch.setitem(client.options, "traces_sample_rate", 1.0)
+    monkeypatch.setattr(integration, "global_event_processors", [])
+    integration.protect_events()
+
+    @app.task(name="shop.requests", shared=False)
+    def requests(path, token=None):
+        with spans.start_publish(f"GET /{token or path}"):
+            pass
+
+    for arguments in (["a", MARKER], ["public"]):
+        requests.delay(*arguments)
+        with sentry_sdk.isolation_scope(), spans.start_root("task", {}, {}):
+            run_jobs()
+    sentry_sdk.flush()
+
+    assert sorted(each.name for each in sentry.spans()) == ["GET /public", "task", "task"]
 
 
 def test_a_task_that_its_job_does_not_await_reports_no_secret(sentry, run_until_empty):

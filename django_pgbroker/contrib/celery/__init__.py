@@ -147,3 +147,5 @@ def _on_worker_init(sender: Any, **_: Any) -> None:
         _prepare_celery_worker(sender)
     if get_settings().celery_record:
         _add_recording_step(sender)
+    elif uses_pgbroker(sender.app):
+        _connect_receivers()  # For hidden arguments. The steps above do this when they start.

@@ -9,7 +9,7 @@ from typing import Any
 from django_pgbroker.domain.celery_arguments import EMPTY_REPRS, OWN_REPRS_PROPERTY, Body, Call, list_calls
 from django_pgbroker.domain.celery_credentials import find_in_call, hide_reprs
 from django_pgbroker.domain.celery_reprs import guess_own_reprs, pick_own_reprs
-from django_pgbroker.domain.credentials import find_credentials
+from django_pgbroker.domain.credentials import find_credentials, hide_in_repr
 from django_pgbroker.domain.redaction import Secrets, active_secrets
 from django_pgbroker.domain.sensitive import list_texts
 from django_pgbroker.runtime.hidden_arguments import find_parameters
@@ -17,6 +17,9 @@ from django_pgbroker.runtime.redaction import redact_fields
 
 #: These loggers add the reprs of a task's arguments, and its traceback, to their records as ``data``.
 _LOGGERS = ("celery.app.trace", "celery.worker.strategy")
+
+#: These log a whole message as text: the consumer if it can't run the task, and the pool at the level DEBUG.
+_MESSAGE_LOGGERS = ("celery.worker.consumer.consumer", "celery.pool")
 
 _LATER_STEPS = ("callbacks", "errbacks", "chain", "chord")
 
@@ -57,6 +60,18 @@ def list_request_texts(task: str, request: Mapping[str, Any]) -> Iterator[str]:
 def filter_celerys_records() -> None:
     for name in _LOGGERS:
         logging.getLogger(name).addFilter(_redact_data)
+    for name in _MESSAGE_LOGGERS:
+        logging.getLogger(name).addFilter(_redact_message)
+
+
+def _redact_message(record: logging.LogRecord) -> bool:
+    if isinstance(record.args, tuple):
+        record.args = tuple(map(_hide_in_text, record.args))
+    return True
+
+
+def _hide_in_text(value: object) -> object:
+    return hidden if isinstance(value, str | dict) and (hidden := hide_in_repr(str(value))) != str(value) else value
 
 
 def _redact_data(record: logging.LogRecord) -> bool:

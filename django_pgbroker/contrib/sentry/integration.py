@@ -9,6 +9,7 @@ from sentry_sdk.integrations import Integration
 from sentry_sdk.scope import global_event_processors
 
 from django_pgbroker.contrib.sentry.events import Event, Hint, filter_event, hide_secrets
+from django_pgbroker.contrib.sentry.spans import drop_streamed_spans
 from django_pgbroker.contrib.sentry.tracer import Options, SentryTracer
 from django_pgbroker.domain.redaction import active_secrets
 from django_pgbroker.runtime.tracing import tracer_finders
@@ -72,8 +73,11 @@ def _protect_task(**_: object) -> None:
     It finishes the task's transaction after ``task_postrun``, when no secrets are active.
     """
     task = sys.modules["celery"].current_task
-    if task and not task.request.is_eager and sentry_sdk.get_client().get_integration("celery"):
-        processor = partial(hide_secrets, secrets=active_secrets.get())
+    client, secrets = sentry_sdk.get_client(), active_secrets.get()
+    if task and not task.request.is_eager and client.get_integration("celery"):
+        if (client.options["traces_sample_rate"] or client.options["traces_sampler"]) and secrets:
+            drop_streamed_spans().__enter__()  # This ends with the task's scope.
+        processor = partial(hide_secrets, secrets=secrets)
         sentry_sdk.get_isolation_scope().add_event_processor(processor)  # type: ignore[arg-type]
 
 

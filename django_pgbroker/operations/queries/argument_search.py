@@ -44,10 +44,12 @@ _TASK = """
     END
 """
 
-#: In the outbox, a message that Celery has built is JSON text twice over, so it is left out as a whole.
+#: In the outbox, a message that Celery has built is JSON text twice over, so only the task's ID is searched.
 _OTHER = """
     CASE WHEN NOT stored ? 'message_id' OR jsonb_typeof(stored -> 'payload') IS DISTINCT FROM 'object' THEN stored
-    WHEN stored -> 'payload' ?& '{message,queue,declaration}' THEN stored #- '{payload,message}'
+    WHEN stored -> 'payload' ?& '{message,queue,declaration}' THEN jsonb_set(stored, '{payload,message}', to_jsonb(
+        coalesce(substring(stored #>> '{payload,message}' FROM '"id": "([^"]*)"'), '')
+    ))
     WHEN (stored -> 'payload')::text ~ {by_position} THEN stored #- '{payload,args}' #- '{payload,kwargs}'
     ELSE stored END
 """
