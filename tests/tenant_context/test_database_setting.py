@@ -430,3 +430,20 @@ def test_the_query_log_has_the_projects_sql(wrapper, block):
         Group.objects.count()
         Job.objects.count()
     assert [each["sql"].split()[0] for each in captured] == ["UPDATE", "SELECT", "SELECT"]
+
+
+@pytest.mark.parametrize(
+    "fetch",
+    [
+        lambda cursor: cursor.fetchone(),
+        lambda cursor: cursor.fetchmany(2)[0],
+        lambda cursor: cursor.fetchall()[0],
+        lambda cursor: next(iter(cursor)),
+        lambda cursor: next(cursor.cursor),
+    ],
+)
+def test_a_cursor_keeps_its_tenant_while_other_queries_run(wrapper, fetch):
+    with tenant("acme"), transaction.atomic(), wrapper.chunked_cursor() as cursor:
+        cursor.execute(f"{SETTING} from generate_series(1, 9)")
+        with tenant("globex"):
+            assert (read_setting(), fetch(cursor)[0], read_setting()) == ("globex", "acme", "globex")

@@ -7,7 +7,7 @@ statement, because a rollback to a savepoint restores older values.
 import re
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from functools import cache, lru_cache
+from functools import cache, lru_cache, partialmethod
 from itertools import pairwise
 from typing import Any
 
@@ -73,8 +73,7 @@ def runs_alone(connection: psycopg.Connection[Any]) -> bool:
 def send_local_settings(wrapper: BaseDatabaseWrapper) -> None:
     """From now on, send the settings of all sources with the queries of an open PostgreSQL connection."""
     wrapper.connection.cursor_factory = with_local_settings(wrapper.connection.cursor_factory)
-    if wrapper.connection.server_cursor_factory is psycopg.ServerCursor:
-        wrapper.connection.server_cursor_factory = _ServerCursor
+    wrapper.connection.server_cursor_factory = _with_named_settings(wrapper.connection.server_cursor_factory)
     if _execute_named not in wrapper.execute_wrappers:
         # Insert it at the start, because execute_wrapper() removes the last entry when its block ends.
         wrapper.execute_wrappers.insert(0, _execute_named)
@@ -145,24 +144,55 @@ class _Cursor:
             yield copy
 
 
-class _ServerCursor(psycopg.ServerCursor[Any]):
-    def execute(self, query: Any, *args: Any, **options: Any) -> Any:
-        with _with_settings(self.connection, query):
-            return super().execute(query, *args, **options)
+class _NamedCursor:
+    """A mixin for server-side cursors. In a transaction, a fetch continues the query, so it repeats its settings."""
+
+    _statements: tuple[str, ...] = ()
+
+    def execute(self: Any, query: Any, *args: Any, **options: Any) -> Any:
+        self._statements = _list_statements(self.connection, query)
+        with _running_first(self.connection, self._statements):
+            return super().execute(query, *args, **options)  # type: ignore[misc]
+
+    def _continue(self: Any, method: str, *args: Any, **options: Any) -> Any:
+        is_running = self.connection.pgconn.transaction_status == TransactionStatus.INTRANS
+        with _running_first(self.connection, self._statements if is_running else ()):
+            return getattr(super(), method)(*args, **options)
+
+    fetchone = partialmethod(_continue, "fetchone")
+    fetchmany = partialmethod(_continue, "fetchmany")
+    fetchall = partialmethod(_continue, "fetchall")
+    scroll = partialmethod(_continue, "scroll")
+
+    def __iter__(self: Any) -> Iterator[Any]:
+        while rows := self.fetchmany(self.itersize):
+            yield from rows
+
+    def __next__(self: Any) -> Any:
+        for row in self.fetchmany(1):
+            return row
+        raise StopIteration
+
+
+@cache
+def _with_named_settings(kind: type) -> Any:
+    return kind if issubclass(kind, _NamedCursor) else type(kind.__name__, (_NamedCursor, kind), {})
 
 
 def _execute_named(execute: Callable[..., Any], query: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
     """Send the settings for server-side cursors, which ``QuerySet.iterator()`` creates without the cursor factory."""
-    if not getattr(context["cursor"], "name", None):
-        return execute(query, params, many, context)
-    wrapper = context["connection"]
-    with wrapper.wrap_database_errors, _with_settings(wrapper.connection, query):
-        return execute(query, params, many, context)
+    if getattr(context["cursor"], "name", None):
+        cursor = context["cursor"].scroll.__self__  # This passes through any number of wrappers.
+        cursor.__class__ = _with_named_settings(cursor.__class__)
+    return execute(query, params, many, context)
 
 
 def _with_settings(connection: psycopg.Connection[Any], query: Any) -> AbstractContextManager[None]:
-    statements = () if _has_failed(connection) else _ask_sources(connection, _read_text(connection, query))
-    return _running_first(connection, statements)
+    return _running_first(connection, _list_statements(connection, query))
+
+
+def _list_statements(connection: psycopg.Connection[Any], query: Any) -> tuple[str, ...]:
+    return () if _has_failed(connection) else _ask_sources(connection, _read_text(connection, query))
 
 
 def _ask_sources(connection: psycopg.Connection[Any], text: str) -> tuple[str, ...]:
