@@ -16,6 +16,7 @@ from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.testing import run_jobs
 from tests.fixtures.server import embedded_binaries
 from tests.maintenance.waiting import wait_until
+from tests.management.commands import run
 from tests.operations_guides.deployment import Server
 from tests.personal_data.sample_data import erase
 from tests.worker.handlers import declare
@@ -123,6 +124,15 @@ def test_neither_database_deletes_a_file_that_the_other_needs(job_type, files, m
     with on_copy():
         run_jobs()
         assert borrowed.result() == own.result() == len(LARGE)
+
+
+def test_a_copy_releases_the_files_when_it_becomes_staging(job_type, files, make_copy):
+    job_type.enqueue(1, LARGE)
+    with make_copy("dump")():
+        prune()
+        assert run("pgbroker_staging", "--noinput").status == 0
+
+    assert (erase("--match", "user_id=1").status, files()) == (0, set())
 
 
 @pytest.mark.parametrize("selection", [("--match", "user_id=1"), ("--tenant", "acme")])

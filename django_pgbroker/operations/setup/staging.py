@@ -6,7 +6,7 @@ No signal, hook or Celery result backend is called, because the copy may share t
 import json
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from typing import NamedTuple
 
 from django_pgbroker.conf import get_settings
@@ -17,6 +17,7 @@ from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.schedules.changes import read_clock
 from django_pgbroker.operations.schedules.sync import list_declared
 from django_pgbroker.operations.setup.installation import loading_only_schedules, require_installed
+from django_pgbroker.runtime.payload_files import SharedFolder
 from django_pgbroker.runtime.schedule_secrets import is_same_definition
 from django_pgbroker.store.audit import write_audit
 from django_pgbroker.store.personal_data.lookup import inspect_access
@@ -77,6 +78,10 @@ class DatabaseCopy:
             is_declared = spec is not None and is_same_definition(json.loads(definition), spec.as_json(), tenant)
             yield schedule_id, spec if is_declared else None
 
+    def find_folder(self) -> SharedFolder:
+        """Return the folder of payload files that the copy shares with the original until its reset."""
+        return SharedFolder(self._gateway)
+
     def refuse_workers(self) -> None:
         if new := list_heartbeats(self._gateway).keys() - self._heartbeats.keys():
             raise ActionRefused(
@@ -135,4 +140,9 @@ def reset_copies(copies: Sequence[DatabaseCopy], actor: Actor) -> list[CopiedWor
     with ExitStack() as stack:
         for copy in copies:
             stack.enter_context(copy.locked())
-        return [copy.reset(actor) for copy in copies]
+        folders = [copy.find_folder() for copy in copies if get_settings().payload_storage]
+        work = [copy.reset(actor) for copy in copies]
+    for folder in folders:
+        with suppress(Exception):  # A report that stays only makes the original keep its files longer.
+            folder.report(())
+    return work
