@@ -51,6 +51,11 @@ def redact_fields(value: Any, levels: int = 10) -> Any:
     return REDACTED
 
 
+def uses_sentry() -> bool:
+    """Return whether the project has imported sentry-sdk 2 or later. Version 1 has another API."""
+    return hasattr(sys.modules.get("sentry_sdk"), "isolation_scope")
+
+
 def redact_log_records() -> None:
     """Redact the records of jobs with secrets as they are created. A filter would miss all loggers but one."""
     create = logging.getLogRecordFactory()
@@ -64,7 +69,7 @@ def redact_log_records() -> None:
             _redact_exception(record)
         return record
 
-    if "sentry_sdk" in sys.modules:
+    if uses_sentry():
         _protect_sentry()
     _installed.add(create_redacted)
     logging.setLogRecordFactory(create_redacted)
@@ -93,7 +98,7 @@ def _redact_exception(record: logging.LogRecord) -> None:
         with suppress(Exception):  # An exception's own methods can raise.
             if is_oversized(error):  # The copy has no causes.
                 record.exc_text = summarize_traceback(error).removesuffix("\n")
-    elif record.exc_info or record.stack_info or record.levelno >= logging.ERROR:
+    elif record.exc_info or record.stack_info or (record.levelno or 0) >= logging.ERROR:  # makeLogRecord() sets none.
         stand_in = RedactedError(record.getMessage()).with_traceback(_copy_stack(record.pathname))
         record.exc_text = " "  # A formatter then prints no traceback.
     else:

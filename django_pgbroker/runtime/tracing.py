@@ -11,10 +11,14 @@ from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.schedules.occurrence_states import Cause
 from django_pgbroker.domain.schedules.recurrence import Recurrence
+from django_pgbroker.lazy import lazy_function
 from django_pgbroker.plugins import import_middleware
+from django_pgbroker.runtime.redaction import uses_sentry
 
 #: How long an exiting process waits for its spans to be exported.
 FLUSH_SECONDS = 2.0
+
+_find_job_scopes = lazy_function("django_pgbroker.contrib.sentry.job_scopes.find_job_scopes")
 
 type Identify = Callable[[ClaimedJob], JobIdentity]
 
@@ -136,6 +140,13 @@ def find_tracer() -> Tracer | None:
         if found := find():
             tracer = _TracerPair(tracer, found) if tracer else found
     return tracer
+
+
+def find_job_tracer() -> Tracer | None:
+    """Like ``find_tracer()``, for running jobs."""
+    tracer = find_tracer()
+    scopes: Tracer | None = _find_job_scopes() if uses_sentry() else None
+    return _TracerPair(scopes, tracer) if scopes and tracer else scopes or tracer
 
 
 def _find_middleware_tracer() -> Tracer | None:

@@ -5,9 +5,11 @@ import gc
 import json
 import logging
 import re
+import sys
 from dataclasses import dataclass
 from decimal import Decimal
 from html import unescape
+from types import ModuleType
 from uuid import UUID
 
 import pytest
@@ -18,6 +20,7 @@ from django.core import mail
 from django.test import Client
 from django.utils.log import AdminEmailHandler
 from sentry_sdk.integrations.logging import BreadcrumbHandler, EventHandler
+from sentry_sdk.scope import use_isolation_scope
 
 import django_pgbroker as broker
 from django_pgbroker import Concurrency, JobLogHandler, current_job, job, outbox
@@ -552,13 +555,19 @@ def test_the_arguments_that_sentry_adds_for_a_celery_task_are_hidden(app, sentry
     monkeypatch.setitem(sentry_sdk.get_client().integrations, "celery", object())
     monkeypatch.setattr(integration, "global_event_processors", [])
     integration.protect_events()  # The fixture has removed the receiver that the first job connected.
-    task = declare(app, name="shop.reports")(lambda password: sentry_sdk.capture_message("failed") and None)
+    scopes = []
+
+    @app.task(name="shop.reports", shared=False)
+    def task(password):
+        scopes.append(sentry_sdk.get_isolation_scope())
+        sentry_sdk.capture_message("failed")
 
     for _ in range(2):
         task.delay(MARKER)
         with sentry_sdk.isolation_scope() as scope:
             scope.add_event_processor(lambda event, _: {**event, "extra": {"celery-job": {"args": [MARKER]}}})
             run_jobs()
+        with use_isolation_scope(scopes[-1]):
             sentry_sdk.capture_message("Like the task's transaction, this follows task_postrun.")
 
     assert [each["extra"]["celery-job"]["args"] for each in sentry.events] == [["[redacted]"]] * 4
@@ -584,6 +593,44 @@ def test_a_celery_task_with_a_credential_sends_no_child_spans(app, sentry, monke
     sentry_sdk.flush()
 
     assert sorted(each.name for each in sentry.spans()) == ["GET /public", "task", "task"]
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_breadcrumb_stays_with_its_job(sentry, run_until_empty, is_async):
+    def request(token):
+        sentry_sdk.add_breadcrumb(message=f"GET /{token or 'public'}")
+        if not token:
+            sentry_sdk.capture_message("failed")
+
+    async def request_async(token):
+        request(token)
+
+    declared = job("shop.requests")(request_async if is_async else request)
+    for token in (MARKER, None):
+        declared.enqueue(token)
+    run_until_empty(concurrency=1)
+
+    [event] = sentry.events
+    assert (MARKER in json.dumps(event), "GET /public" in json.dumps(event)) == (False, True)
+
+
+def test_jobs_run_beside_an_sdk_of_version_1(monkeypatch):
+    for name in [each for each in sys.modules if each.startswith(("sentry_sdk", "django_pgbroker.contrib.sentry"))]:
+        monkeypatch.delitem(sys.modules, name)
+    monkeypatch.setitem(sys.modules, "sentry_sdk", ModuleType("sentry_sdk"))
+    monkeypatch.setattr("django_pgbroker.runtime.redaction._installed", set())
+    monkeypatch.setattr(logging, "_logRecordFactory", logging.LogRecord)
+    handle = job("shop.plain")(lambda: 7).enqueue()
+    run_jobs()
+
+    assert handle.result() == 7
+
+
+def test_a_job_with_a_credential_can_copy_a_log_record_as_structlog_does():
+    copies = job("shop.copies")(lambda token: logging.makeLogRecord({"msg": "a"}).getMessage()).enqueue(MARKER)
+    run_jobs()
+
+    assert copies.result() == "a"
 
 
 def test_a_task_that_its_job_does_not_await_reports_no_secret(sentry, run_until_empty):

@@ -38,7 +38,7 @@ from django_pgbroker.runtime.db.session_limits import find_exceeded, limit_sessi
 from django_pgbroker.runtime.hidden_arguments import find_secrets, watch_text
 from django_pgbroker.runtime.redaction import redact_log_records, redacting
 from django_pgbroker.runtime.running_job import enter_job
-from django_pgbroker.runtime.tracing import find_tracer
+from django_pgbroker.runtime.tracing import find_job_tracer
 from django_pgbroker.tenancy import Scoped, scope_of_chunk
 from django_pgbroker.worker.handlers import log_capture
 from django_pgbroker.worker.handlers.arguments import load_watched
@@ -119,7 +119,7 @@ class Executor:
         self._is_muted = is_muted
         self._add_log_line = None if get_settings().job_logs == "off" else add_log_line
         self._chain = load_chain()
-        self._tracer = find_tracer()
+        self._tracer = find_job_tracer()
         self._key_waits = KeyWaits()
         self.connection_waits = ConnectionWaits(directory)
         self._arguments = ArgumentLoader(directory, _load_arguments)
