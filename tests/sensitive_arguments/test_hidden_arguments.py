@@ -584,15 +584,17 @@ def test_a_celery_task_with_a_credential_sends_no_child_spans(app, sentry, monke
     @app.task(name="shop.requests", shared=False)
     def requests(path, token=None):
         with spans.start_publish(f"GET /{token or path}"):
-            pass
+            assert not token
 
     for arguments in (["a", MARKER], ["public"]):
         requests.delay(*arguments)
         with sentry_sdk.isolation_scope(), spans.start_root("task", {}, {}):
-            run_jobs()
+            run_jobs(raise_errors=False)
     sentry_sdk.flush()
 
     assert sorted(each.name for each in sentry.spans()) == ["GET /public", "task", "task"]
+    if spans._is_streaming():  # Otherwise no span is dropped before the end, and Sentry sets the status.
+        assert [each.is_ok for each in sentry.spans() if each.is_root] == [False, True]
 
 
 @pytest.mark.parametrize("is_async", [False, True])

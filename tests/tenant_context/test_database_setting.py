@@ -2,7 +2,7 @@
 
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
-from itertools import product
+from itertools import islice, product
 
 import psycopg
 import pytest
@@ -447,3 +447,19 @@ def test_a_cursor_keeps_its_tenant_while_other_queries_run(wrapper, fetch):
         cursor.execute(f"{SETTING} from generate_series(1, 9)")
         with tenant("globex"):
             assert (read_setting(), fetch(cursor)[0], read_setting()) == ("globex", "acme", "globex")
+
+
+@pytest.mark.parametrize(("declared", "after"), [(None, "globex"), ("acme", "")])
+def test_a_fetch_counts_as_a_query_of_its_block_when_a_transaction_sets_its_own_tenant(wrapper, declared, after):
+    with transaction.atomic(), wrapper.chunked_cursor() as cursor:
+        with tenant(declared) if declared else nullcontext():
+            cursor.execute("select generate_series(1, 9)")
+        wrapper.cursor().execute("set local pgbroker.tenant = 'globex'")
+        cursor.fetchone()
+        assert read_setting() == after
+
+
+def test_the_iteration_of_a_cursor_can_be_resumed(wrapper):
+    with transaction.atomic(), wrapper.connection.cursor("resumed") as cursor:
+        cursor.execute("select generate_series(1, 250)")
+        assert [len([*islice(cursor, 90)]) for _ in range(4)] == [90, 90, 70, 0]

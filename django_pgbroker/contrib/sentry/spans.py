@@ -44,11 +44,15 @@ def start_publish(name: str) -> AbstractContextManager[Any]:
     return _sdk.traces.start_span(name=name, attributes=attributes) if has_parent else nullcontext()
 
 
+def find_streamed_span() -> Any:
+    return _sdk.traces.get_current_span() if _is_streaming() else None
+
+
 def drop_streamed_spans() -> AbstractContextManager[Any]:
     """Drop the spans that start in the block. Without streaming, spans are only sent as part of a transaction."""
     if not _is_streaming():
         return nullcontext()
-    parent = _sdk.traces.get_current_span()
+    parent = find_streamed_span()
     trace = {"segment": parent, "trace_id": parent.trace_id, "parent_span_id": parent.span_id} if parent else {}
     unsampled: AbstractContextManager[Any] = _sdk.traces.NoOpStreamedSpan(scope=sentry_sdk.get_current_scope(), **trace)
     return unsampled

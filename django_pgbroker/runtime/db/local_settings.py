@@ -7,6 +7,7 @@ statement, because a rollback to a savepoint restores older values.
 import re
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextvars import Context, copy_context
 from functools import cache, lru_cache, partialmethod
 from itertools import pairwise
 from typing import Any
@@ -145,18 +146,20 @@ class _Cursor:
 
 
 class _NamedCursor:
-    """A mixin for server-side cursors. In a transaction, a fetch continues the query, so it repeats its settings."""
+    """A mixin for server-side cursors. A fetch continues the query, so it counts as one in the query's own context."""
 
-    _statements: tuple[str, ...] = ()
+    _query_context: Context | None = None
+    _page: Iterator[Any] = iter(())
 
     def execute(self: Any, query: Any, *args: Any, **options: Any) -> Any:
-        self._statements = _list_statements(self.connection, query)
-        with _running_first(self.connection, self._statements):
+        self._query_context, self._page = copy_context(), iter(())
+        with _with_settings(self.connection, query):
             return super().execute(query, *args, **options)  # type: ignore[misc]
 
     def _continue(self: Any, method: str, *args: Any, **options: Any) -> Any:
-        is_running = self.connection.pgconn.transaction_status == TransactionStatus.INTRANS
-        with _running_first(self.connection, self._statements if is_running else ()):
+        connection, context = self.connection, self._query_context
+        is_running = context is not None and connection.pgconn.transaction_status == TransactionStatus.INTRANS
+        with context.run(_with_settings, connection, "fetch") if is_running else nullcontext():
             return getattr(super(), method)(*args, **options)
 
     fetchone = partialmethod(_continue, "fetchone")
@@ -164,14 +167,15 @@ class _NamedCursor:
     fetchall = partialmethod(_continue, "fetchall")
     scroll = partialmethod(_continue, "scroll")
 
-    def __iter__(self: Any) -> Iterator[Any]:
-        while rows := self.fetchmany(self.itersize):
-            yield from rows
+    def __iter__(self) -> Iterator[Any]:
+        return self
 
     def __next__(self: Any) -> Any:
-        for row in self.fetchmany(1):
+        """psycopg's own wouldn't call the methods above."""
+        for row in self._page:
             return row
-        raise StopIteration
+        self._page = iter(self.fetchmany(self.itersize))
+        return next(self._page)
 
 
 @cache
@@ -188,11 +192,8 @@ def _execute_named(execute: Callable[..., Any], query: Any, params: Any, many: b
 
 
 def _with_settings(connection: psycopg.Connection[Any], query: Any) -> AbstractContextManager[None]:
-    return _running_first(connection, _list_statements(connection, query))
-
-
-def _list_statements(connection: psycopg.Connection[Any], query: Any) -> tuple[str, ...]:
-    return () if _has_failed(connection) else _ask_sources(connection, _read_text(connection, query))
+    statements = () if _has_failed(connection) else _ask_sources(connection, _read_text(connection, query))
+    return _running_first(connection, statements)
 
 
 def _ask_sources(connection: psycopg.Connection[Any], text: str) -> tuple[str, ...]:
