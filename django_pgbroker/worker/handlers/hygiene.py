@@ -201,7 +201,7 @@ def _call_and_clean_up(jobs: SharedThread[ref[object]], run: ref[object], functi
         raise
     if aliases := clean_up_connections(ends_job=False):
         raise OpenTransaction(
-            f"Synchronous code called from an event loop left a transaction open on {', '.join(aliases)}, so "
+            f"Synchronous code called from asyncio.run() left a transaction open on {', '.join(aliases)}, so "
             "it was rolled back. Other jobs share this connection. Finish each transaction in the function "
             "that starts it."
         )
