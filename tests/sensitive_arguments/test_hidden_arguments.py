@@ -573,6 +573,7 @@ def test_the_arguments_that_sentry_adds_for_a_celery_task_are_hidden(app, sentry
     assert [each["extra"]["celery-job"]["args"] for each in sentry.events] == [["[redacted]"]] * 4
 
 
+@pytest.mark.skipif(sentry_sdk.VERSION.startswith("2."), reason="Its spans are part of an event, as in the test above.")
 def test_a_celery_task_with_a_credential_sends_no_child_spans(app, sentry, monkeypatch):
     """Sentry's integration for Celery starts a root span in a new scope, before ``task_prerun``."""
     client = sentry_sdk.get_client()
@@ -593,8 +594,7 @@ def test_a_celery_task_with_a_credential_sends_no_child_spans(app, sentry, monke
     sentry_sdk.flush()
 
     assert sorted(each.name for each in sentry.spans()) == ["GET /public", "task", "task"]
-    if spans._is_streaming():  # Otherwise no span is dropped before the end, and Sentry sets the status.
-        assert [each.is_ok for each in sentry.spans() if each.is_root] == [False, True]
+    assert [each.is_ok for each in sentry.spans() if each.is_root] == [False, True]
 
 
 @pytest.mark.parametrize("is_async", [False, True])
