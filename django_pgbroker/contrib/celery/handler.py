@@ -54,7 +54,7 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
     request = _receive(ctx, task, message)
     call = read_call(request.type, context := read_context(request))
     if (secrets := active_secrets.get()) is not None:
-        watch_request(secrets, request.type, context)  # The stored message isn't a retry's, and a pickle isn't read.
+        watch_request(secrets, request.type, context)  # The stored message lacks a retry's values and a pickle's.
     successors: list[TaskMessage] = []
     is_next = partial(is_next_attempt, ctx._claim, list_job_options(message), message.headers["retries"])
     is_saved = False
@@ -71,7 +71,7 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
     hold_message.set(hold)
     outer_call = running_call.set(call)
     try:
-        info, failure, text = _trace(ctx, request)
+        info, failure, text = _trace(ctx, request, context)
     finally:
         hold_message.set(None)
         running_call.reset(outer_call)
@@ -87,8 +87,7 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
     except Retry:
         raise
     except Exception as error:  # Celery believes that they were sent, so the result would never be ready.
-        context = Context(read_context(request))
-        task.backend.mark_as_failure(request.id, error, request=context, store_result=request.store_errors)
+        task.backend.mark_as_failure(request.id, error, request=Context(context), store_result=request.store_errors)
         raise
     if not failure:
         return None if request.ignore_result or text == "None" else text
@@ -138,9 +137,9 @@ def _receive(ctx: JobContext, task: Any, message: TaskMessage) -> Any:
     return request
 
 
-def _trace(ctx: JobContext, request: Any) -> tuple[Any, Any, str | None]:
+def _trace(ctx: JobContext, request: Any, context: dict[str, Any]) -> tuple[Any, Any, str | None]:
     """Run the task. Celery calls its hooks and signals, stores its result, and publishes the next steps."""
-    task, context = request.task, read_context(request)
+    task = request.task
     try:
         with enforce_time_limits(request, ctx._claim.timeout_seconds):
             info, failure, _, text = trace.trace_task(

@@ -3,6 +3,7 @@
 import logging
 import pickle
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from itertools import chain
 from typing import Any
 
@@ -39,12 +40,10 @@ def watch_request(secrets: Secrets, task: str, request: Mapping[str, Any]) -> Se
 
     Most tasks never need them, and a copy costs less than the search.
     """
-    try:
+    copy = None
+    with suppress(Exception):  # A project's own serializer can return any object.
         copy = pickle.dumps(request)
-    except Exception:  # A project's own serializer can return any object.
-        secrets.add(list_request_texts(task, request))
-    else:
-        secrets.add_later(lambda: list_request_texts(task, pickle.loads(copy)))  # noqa: S301
+    secrets.add_later(lambda: list_request_texts(task, pickle.loads(copy) if copy else request))  # noqa: S301
     return secrets
 
 

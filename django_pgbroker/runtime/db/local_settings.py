@@ -74,7 +74,7 @@ def runs_alone(connection: psycopg.Connection[Any]) -> bool:
 def send_local_settings(wrapper: BaseDatabaseWrapper) -> None:
     """From now on, send the settings of all sources with the queries of an open PostgreSQL connection."""
     wrapper.connection.cursor_factory = with_local_settings(wrapper.connection.cursor_factory)
-    wrapper.connection.server_cursor_factory = _with_named_settings(wrapper.connection.server_cursor_factory)
+    wrapper.connection.server_cursor_factory = with_local_settings(wrapper.connection.server_cursor_factory)
     if _execute_named not in wrapper.execute_wrappers:
         # Insert it at the start, because execute_wrapper() removes the last entry when its block ends.
         wrapper.execute_wrappers.insert(0, _execute_named)
@@ -83,7 +83,8 @@ def send_local_settings(wrapper: BaseDatabaseWrapper) -> None:
 @cache
 def with_local_settings(factory: type) -> type:
     """Return a subclass of a cursor class that sends the settings."""
-    return factory if issubclass(factory, _Cursor) else type(factory.__name__, (_Cursor, factory), {})
+    mixin = _NamedCursor if issubclass(factory, psycopg.ServerCursor) else _Cursor
+    return factory if issubclass(factory, mixin) else type(factory.__name__, (mixin, factory), {})
 
 
 class _Cursor:
@@ -178,16 +179,11 @@ class _NamedCursor:
         return next(self._page)
 
 
-@cache
-def _with_named_settings(kind: type) -> Any:
-    return kind if issubclass(kind, _NamedCursor) else type(kind.__name__, (_NamedCursor, kind), {})
-
-
 def _execute_named(execute: Callable[..., Any], query: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
     """Send the settings for server-side cursors, which ``QuerySet.iterator()`` creates without the cursor factory."""
     if getattr(context["cursor"], "name", None):
         cursor = context["cursor"].scroll.__self__  # This passes through any number of wrappers.
-        cursor.__class__ = _with_named_settings(cursor.__class__)
+        cursor.__class__ = with_local_settings(cursor.__class__)
     return execute(query, params, many, context)
 
 
