@@ -6,9 +6,11 @@ import json
 import logging
 import re
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from decimal import Decimal
 from html import unescape
+from threading import Thread
 from types import ModuleType
 from uuid import UUID
 
@@ -20,6 +22,7 @@ from django.core import mail
 from django.test import Client
 from django.utils.log import AdminEmailHandler
 from sentry_sdk.integrations.logging import BreadcrumbHandler, EventHandler
+from sentry_sdk.integrations.threading import ThreadingIntegration
 from sentry_sdk.scope import use_isolation_scope
 
 import django_pgbroker as broker
@@ -598,7 +601,13 @@ def test_a_celery_task_with_a_credential_sends_no_child_spans(app, sentry, monke
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-def test_a_breadcrumb_stays_with_its_job(sentry, run_until_empty, is_async):
+def test_a_breadcrumb_stays_with_its_job(sentry, run_until_empty, monkeypatch, is_async):
+    """Sentry's integration for threads, which is on by default, gives all jobs of a thread the same scope."""
+    monkeypatch.setattr(Thread, "start", Thread.start)  # The integration replaces these two.
+    monkeypatch.setattr(ThreadPoolExecutor, "submit", ThreadPoolExecutor.submit)
+    monkeypatch.setitem(sentry_sdk.get_client().integrations, "threading", ThreadingIntegration())
+    ThreadingIntegration.setup_once()
+
     def request(token):
         sentry_sdk.add_breadcrumb(message=f"GET /{token or 'public'}")
         if not token:
