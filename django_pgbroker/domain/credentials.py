@@ -31,6 +31,8 @@ _IN_REPR = re.compile(
     re.IGNORECASE | re.DOTALL,
 )
 
+_AFTER_NAME = re.compile(rf"(token|{_ENDINGS})\W.*", re.IGNORECASE | re.DOTALL)
+
 _SCALARS = frozenset({str, int, float, bool, type(None)})
 
 type Path = tuple[Any, ...]
@@ -107,6 +109,11 @@ def is_redacted(value: object) -> bool:
 def hide_in_repr(text: str) -> str:
     """Hide the credentials in the repr of a dict or an object, which may have been cut."""
     return _IN_REPR.sub(lambda found: f"{found[1]}'{REDACTED}'{', ...}' if found[2] else ''}", text)
+
+
+def cut_after_name(text: str) -> str:
+    """Hide all that follows the first name of a credential, in text of an unknown format."""
+    return _AFTER_NAME.sub(rf"\1 {REDACTED}", text)
 
 
 def write_path(path: Path) -> str:

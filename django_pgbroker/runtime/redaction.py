@@ -77,7 +77,10 @@ def redact_log_records() -> None:
 
 def _redact_message(record: logging.LogRecord) -> None:
     if type(record.msg) is dict:
+        error = _read_error(record.msg.get("exc_info"))
         record.msg = redact_fields(record.msg)
+        if error is not None:  # structlog's formatter ignores the record's own exception.
+            record.msg["exc_info"] = make_stand_in(error, RedactedError)
         return
     try:
         message = record.getMessage()
@@ -86,6 +89,15 @@ def _redact_message(record: logging.LogRecord) -> None:
         return
     if (redacted := redact(message)) != message or redact_fields(record.args) is not record.args:
         record.msg, record.args = redacted, ()
+
+
+def _read_error(exc_info: Any) -> BaseException | None:
+    """Accept the same forms as a logger's methods."""
+    if isinstance(exc_info, BaseException):
+        return exc_info
+    if isinstance(exc_info, tuple):
+        return next((each for each in exc_info if isinstance(each, BaseException)), None)
+    return sys.exception() if exc_info else None
 
 
 def _redact_exception(record: logging.LogRecord) -> None:

@@ -83,6 +83,10 @@ def test_credentials_are_hidden_without_recording(redis, make_fleet):
     fleet, secret = make_fleet(redis.url, CELERY_RECORD=False), "hunter2-" * 2
     worker = fleet.start()
     fleet.send("unknown", kwargs={"password": secret})
+    fleet.send("unknown", kwargs={"name": '"Acme" Ltd', "password": secret})  # A repr of this escapes its quotes.
+    with kombu.Connection(redis.url) as connection:
+        options = {"routing_key": fleet.queue, "headers": {"task": "unknown", "id": "1"}, "serializer": "pickle"}
+        connection.Producer().publish([(), {"token": secret}, {}], **options)
     fleet.send("sign_in", "alice", secret)
     wait_until(lambda: worker.has_logged("raised unexpected"), "the task fails")
     fleet.stop()

@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from decimal import Decimal
 from html import unescape
+from io import StringIO
 from threading import Thread
 from types import ModuleType
 from uuid import UUID
@@ -17,6 +18,7 @@ from uuid import UUID
 import pytest
 import sentry_sdk
 from celery import chain, chord, group
+from celery.app import trace
 from django.contrib.auth.models import Permission, User
 from django.core import mail
 from django.test import Client
@@ -553,11 +555,22 @@ def test_sentry_needs_no_integration_for_an_exception_that_is_captured_directly(
     assert MARKER not in json.dumps(event, default=str)
 
 
-def test_the_arguments_that_sentry_adds_for_a_celery_task_are_hidden(app, sentry, monkeypatch):
-    """Its integration can't be uninstalled, so this only adds a processor as it does."""
-    monkeypatch.setitem(sentry_sdk.get_client().integrations, "celery", object())
+@pytest.fixture
+def celery_scopes(app, sentry, monkeypatch):
+    """Sentry's integration for Celery can't be uninstalled, so this gives each task a scope and a span as it does."""
+
+    def trace_task(task, task_id, args, *more, run=trace.trace_task, **options):
+        with sentry_sdk.isolation_scope() as scope, spans.start_root("task", {}, {}):
+            scope._name = "celery"
+            scope.add_event_processor(lambda event, _: {**event, "extra": {"celery-job": {"args": list(args)}}})
+            return run(task, task_id, args, *more, **options)
+
+    monkeypatch.setattr(trace, "trace_task", trace_task)
     monkeypatch.setattr(integration, "global_event_processors", [])
-    integration.protect_events()  # The fixture has removed the receiver that the first job connected.
+    integration.protect_events()  # The app's fixture has removed the receivers that the first job connected.
+
+
+def test_the_arguments_that_sentry_adds_for_a_celery_task_are_hidden(app, sentry, celery_scopes):
     scopes = []
 
     @app.task(name="shop.reports", shared=False)
@@ -567,9 +580,7 @@ def test_the_arguments_that_sentry_adds_for_a_celery_task_are_hidden(app, sentry
 
     for _ in range(2):
         task.delay(MARKER)
-        with sentry_sdk.isolation_scope() as scope:
-            scope.add_event_processor(lambda event, _: {**event, "extra": {"celery-job": {"args": [MARKER]}}})
-            run_jobs()
+        run_jobs()
         with use_isolation_scope(scopes[-1]):
             sentry_sdk.capture_message("Like the task's transaction, this follows task_postrun.")
 
@@ -577,13 +588,8 @@ def test_the_arguments_that_sentry_adds_for_a_celery_task_are_hidden(app, sentry
 
 
 @pytest.mark.skipif(sentry_sdk.VERSION.startswith("2."), reason="Its spans are part of an event, as in the test above.")
-def test_a_celery_task_with_a_credential_sends_no_child_spans(app, sentry, monkeypatch):
-    """Sentry's integration for Celery starts a root span in a new scope, before ``task_prerun``."""
-    client = sentry_sdk.get_client()
-    monkeypatch.setitem(client.integrations, "celery", object())
-    monkeypatch.setitem(client.options, "traces_sample_rate", 1.0)
-    monkeypatch.setattr(integration, "global_event_processors", [])
-    integration.protect_events()
+def test_a_celery_task_with_a_credential_sends_no_child_spans(app, sentry, celery_scopes):
+    sentry_sdk.get_client().options["traces_sample_rate"] = 1.0
 
     @app.task(name="shop.requests", shared=False)
     def requests(path, token=None):
@@ -592,8 +598,7 @@ def test_a_celery_task_with_a_credential_sends_no_child_spans(app, sentry, monke
 
     for arguments in (["a", MARKER], ["public"]):
         requests.delay(*arguments)
-        with sentry_sdk.isolation_scope(), spans.start_root("task", {}, {}):
-            run_jobs(raise_errors=False)
+        run_jobs(raise_errors=False)
     sentry_sdk.flush()
 
     assert sorted(each.name for each in sentry.spans()) == ["GET /public", "task", "task"]
@@ -642,6 +647,26 @@ def test_a_job_with_a_credential_can_copy_a_log_record_as_structlog_does():
     run_jobs()
 
     assert copies.result() == "a"
+
+
+@pytest.mark.parametrize("describe", [lambda error: True, lambda error: error, lambda error: sys.exc_info()])
+def test_structlog_formats_no_real_exception(describe, monkeypatch):
+    structlog = pytest.importorskip("structlog")
+    handler, formatter = logging.StreamHandler(stream := StringIO()), structlog.stdlib.ProcessorFormatter
+    handler.setFormatter(formatter(processors=[structlog.processors.format_exc_info, structlog.dev.ConsoleRenderer()]))
+    monkeypatch.setattr(logger, "handlers", [handler])
+
+    @job("shop.logs")
+    def logs(token):
+        try:
+            raise ValueError(f"refused {token}")
+        except ValueError as error:
+            structlog.wrap_logger(logger, [formatter.wrap_for_formatter]).warning("no", exc_info=describe(error))
+
+    logs.enqueue(MARKER)
+    run_jobs()
+
+    assert (MARKER in stream.getvalue(), "ValueError: refused [redacted]" in stream.getvalue()) == (False, True)
 
 
 def test_a_task_that_its_job_does_not_await_reports_no_secret(sentry, run_until_empty):

@@ -8,7 +8,7 @@ import psycopg
 import pytest
 from django.contrib.auth.models import Group
 from django.core.signals import request_started
-from django.db import DataError, connection, connections, transaction
+from django.db import DatabaseError, DataError, connection, connections, transaction
 from django.test.utils import CaptureQueriesContext
 from psycopg import sql
 
@@ -463,3 +463,24 @@ def test_the_iteration_of_a_cursor_can_be_resumed(wrapper):
     with transaction.atomic(), wrapper.connection.cursor("resumed") as cursor:
         cursor.execute("select generate_series(1, 250)")
         assert [len([*islice(cursor, 90)]) for _ in range(4)] == [90, 90, 70, 0]
+
+
+def test_a_cursor_of_a_transaction_does_not_continue_with_the_last_tenant_of_its_commit(wrapper):
+    """Django declares it WITH HOLD if it doesn't know of the transaction. The commit would finish its query."""
+    with tenant("acme"), wrapper.chunked_cursor() as cursor:
+        with transaction.atomic():
+            cursor.execute(f"{SETTING} from generate_series(1, 9)")
+            assert cursor.fetchone()[0] == "acme"
+            with tenant("globex"):
+                read_setting()
+        with pytest.raises(DatabaseError) as caught:
+            cursor.fetchone()
+    assert isinstance(caught.value.__cause__, psycopg.errors.InvalidCursorName)
+
+
+def test_a_cursor_starts_again_after_a_scroll(wrapper):
+    with tenant("acme"), transaction.atomic(), wrapper.connection.cursor("c", scrollable=True) as cursor:
+        cursor.execute("select generate_series(1, 3)")
+        next(cursor)
+        cursor.scroll(0, mode="absolute")
+        assert list(cursor) == [(1,), (2,), (3,)]

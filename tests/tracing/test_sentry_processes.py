@@ -5,6 +5,7 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
+import sentry_sdk
 from sentry_sdk.envelope import Envelope
 
 from tests.migrations.conftest import SECONDS
@@ -183,3 +184,59 @@ def test_only_the_integration_needs_the_sdk(project):
     project.run("-c", f"{block}import runpy; runpy.run_module('django', run_name='__main__')", *WORKER[2:])
     process = project.start("-c", f"{block}import django_pgbroker.contrib.sentry")
     assert "django-pgbroker[sentry]" in process.communicate(timeout=SECONDS)[0]
+
+
+CELERY_APP = """
+import os, signal
+import sentry_sdk
+from celery import Celery, current_task, signals
+from django.db import connection
+from django_pgbroker import job
+
+app = Celery("shop")
+app.config_from_object("django.conf:settings", namespace="CELERY")
+signals.worker_process_shutdown.connect(lambda **_: sentry_sdk.flush(60), weak=False)
+
+def request(path, token=None):
+    sentry_sdk.add_breadcrumb(message=f"GET /{token or path}")
+    connection.cursor().execute(f"select '{token or path}'")
+    sentry_sdk.capture_message(path)
+    if path == "last" and current_task:
+        os.kill(os.getppid(), signal.SIGTERM)
+
+task = app.task(name="shop.task")(request).delay
+in_child = job("shop.in_child", executor="process")(request).enqueue
+"""
+SEND_THREE = """
+import django; django.setup()
+from shop.jobs import {} as send
+send("first"), send("hidden", token="hunter" + "2"), send("last")
+"""
+CELERY_WORKER = ("-m", "celery", "-A", "shop.jobs:app", "worker", "-c", "1", "--without-mingle", "--without-gossip")
+
+
+@pytest.mark.parametrize("starts_late", [False, True])
+@pytest.mark.parametrize("sender", ["task", "in_child"])
+def test_a_secret_and_its_protection_end_with_their_task(project, sentry, monkeypatch, sender, starts_late):
+    """Without our integration. If Sentry starts in ``worker_process_init``, it gives Celery's tasks no scope."""
+    monkeypatch.setenv("C_FORCE_ROOT", "1")
+    (project.folder / "shop/jobs.py").write_text(CELERY_APP)
+    file = project.folder / "project_settings.py"
+    text = file.read_text().replace("PgBrokerIntegration(report_retries=True)", "CeleryIntegration()")
+    text = "from sentry_sdk.integrations.celery import CeleryIntegration\n" + text.replace(
+        "sentry_sdk.init(", "start = lambda **_: sentry_sdk.init("
+    )
+    start = "from celery import signals; signals.worker_process_init.connect(start)" if starts_late else "start()"
+    file.write_text(f"{text}{start}\nCELERY_BROKER_URL, ROOT_URLCONF = 'pgbroker://', None\n")
+    project.run("-c", SEND_THREE.format(sender))
+    project.run(*(CELERY_WORKER if sender == "task" else WORKER))
+
+    crumbs = [[each.get("message") for each in event["breadcrumbs"]["values"]] for event in sentry.events]
+    assert [[each for each in found if each.startswith("GET /")] for found in crumbs] == [
+        ["GET /first"], ["GET /[redacted]"], ["GET /last"],
+    ]  # fmt: skip
+    assert "hunter2" not in sentry.text
+    queries = [each.name for each in sentry.spans() if each.name in ("select 'first'", "select 'last'")]
+    # Version 2 only sends the spans of a transaction.
+    has_spans = not sentry_sdk.VERSION.startswith("2.") or (sender == "task" and not starts_late)
+    assert len(queries) == (2 if has_spans else 0)

@@ -10,7 +10,7 @@ from typing import Any
 from django_pgbroker.domain.celery_arguments import EMPTY_REPRS, OWN_REPRS_PROPERTY, Body, Call, list_calls
 from django_pgbroker.domain.celery_credentials import find_in_call, hide_reprs
 from django_pgbroker.domain.celery_reprs import guess_own_reprs, pick_own_reprs
-from django_pgbroker.domain.credentials import find_credentials, hide_in_repr
+from django_pgbroker.domain.credentials import cut_after_name, find_credentials
 from django_pgbroker.domain.redaction import Secrets, active_secrets
 from django_pgbroker.domain.sensitive import list_texts
 from django_pgbroker.runtime.hidden_arguments import find_parameters
@@ -70,7 +70,7 @@ def _redact_message(record: logging.LogRecord) -> bool:
 
 
 def _hide_in_text(value: object) -> object:
-    return hidden if isinstance(value, str | dict) and (hidden := hide_in_repr(str(value))) != str(value) else value
+    return hidden if isinstance(value, str | dict) and (hidden := cut_after_name(str(value))) != str(value) else value
 
 
 def _redact_data(record: logging.LogRecord) -> bool:

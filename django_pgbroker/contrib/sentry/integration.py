@@ -1,24 +1,15 @@
 """The class that projects pass to ``sentry_sdk.init()``."""
 
-import sys
 from collections.abc import Iterable
-from contextlib import suppress
-from contextvars import ContextVar
-from functools import partial
-from typing import Any
 
 import sentry_sdk
 from sentry_sdk.integrations import Integration
 from sentry_sdk.scope import global_event_processors
 
 from django_pgbroker.contrib.sentry.events import Event, Hint, filter_event, hide_secrets
-from django_pgbroker.contrib.sentry.spans import drop_streamed_spans, find_streamed_span, set_status
+from django_pgbroker.contrib.sentry.task_scopes import protect_tasks
 from django_pgbroker.contrib.sentry.tracer import Options, SentryTracer
-from django_pgbroker.domain.redaction import active_secrets
 from django_pgbroker.runtime.tracing import tracer_finders
-
-#: The span of the running Celery task, if its children are dropped.
-_hidden_root: ContextVar[Any] = ContextVar("pgbroker_sentry_hidden_root", default=None)
 
 
 class PgBrokerIntegration(Integration):
@@ -68,35 +59,7 @@ def protect_events() -> None:
     """Keep hidden arguments out of Sentry's events, whether or not the project uses the integration."""
     if hide_secrets not in global_event_processors:
         global_event_processors.append(hide_secrets)  # type: ignore[arg-type]
-        if signals := sys.modules.get("celery.signals"):
-            signals.task_prerun.connect(_protect_task)
-            signals.task_failure.connect(_mark_failure)
-            _protect_task()  # The signal may be on its way already.
-
-
-def _protect_task(**_: object) -> None:
-    """Sentry gives each Celery task a scope, whose processor adds the arguments after the global ones have run.
-
-    It finishes the task's transaction after ``task_postrun``, when no secrets are active.
-    """
-    task = sys.modules["celery"].current_task
-    if not task or task.request.is_eager:
-        return
-    client, secrets = sentry_sdk.get_client(), active_secrets.get()
-    _hidden_root.set(None)
-    if client.get_integration("celery"):
-        processor = partial(hide_secrets, secrets=secrets)
-        sentry_sdk.get_isolation_scope().add_event_processor(processor)  # type: ignore[arg-type]
-        if (client.options["traces_sample_rate"] or client.options["traces_sampler"]) and secrets:
-            with suppress(Exception):  # In some versions of 2, streaming is an experiment with another API.
-                _hidden_root.set(find_streamed_span())
-                drop_streamed_spans().__enter__()  # This ends with the task's scope.
-
-
-def _mark_failure(sender: Any, **_: object) -> None:
-    """Sentry marks the current span, which has been dropped."""
-    if (root := _hidden_root.get()) and not sender.request.is_eager:
-        set_status(root, has_failed=True)
+        protect_tasks()
 
 
 def _find_tracer() -> SentryTracer | None:

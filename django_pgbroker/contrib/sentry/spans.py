@@ -1,10 +1,12 @@
 """One interface for the transactions of sentry-sdk 2, and the streamed spans of version 3 and of late versions of 2."""
 
 from collections.abc import Mapping
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from typing import Any
 
 import sentry_sdk
+
+from django_pgbroker.domain.redaction import active_secrets
 
 _ORIGIN = "auto.queue.pgbroker"
 
@@ -56,6 +58,21 @@ def drop_streamed_spans() -> AbstractContextManager[Any]:
     trace = {"segment": parent, "trace_id": parent.trace_id, "parent_span_id": parent.span_id} if parent else {}
     unsampled: AbstractContextManager[Any] = _sdk.traces.NoOpStreamedSpan(scope=sentry_sdk.get_current_scope(), **trace)
     return unsampled
+
+
+def drop_spans_with_secrets(stack: ExitStack) -> Any:
+    """If secrets are active, drop spans until the stack closes, and return their parent.
+
+    A span can contain a URL or a cache key, and can't be redacted.
+    """
+    options = sentry_sdk.get_client().options
+    has_tracing = options["traces_sample_rate"] is not None or options["traces_sampler"]
+    with suppress(Exception):  # In some versions of 2, streaming is an experiment with another API.
+        if has_tracing and _is_streaming() and active_secrets.get():
+            parent = find_streamed_span()
+            stack.enter_context(drop_streamed_spans())
+            return parent
+    return None
 
 
 def set_attributes(span: Any, attributes: Mapping[str, Any]) -> None:

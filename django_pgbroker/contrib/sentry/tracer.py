@@ -135,9 +135,7 @@ class SentryTracer(Tracer):
                 self._start(stack, claims, [identify(claim) for claim in claims])
             try:
                 with self._cleaning_up() as inner:
-                    if active_secrets.get():  # A span can contain a URL or a cache key, and can't be redacted.
-                        with self._ignoring_errors():
-                            inner.enter_context(spans.drop_streamed_spans())
+                    spans.drop_spans_with_secrets(inner)
                     yield results
             finally:
                 attempts = {claim.id: self._running.pop((claim.id, claim.lease_token), None) for claim in claims}

@@ -154,6 +154,8 @@ class _NamedCursor:
 
     def execute(self: Any, query: Any, *args: Any, **options: Any) -> Any:
         self._query_context, self._page = copy_context(), iter(())
+        if not runs_alone(self.connection):
+            self._withhold = False  # A commit would run the rest of the query with the settings of the last one.
         with _with_settings(self.connection, query):
             return super().execute(query, *args, **options)  # type: ignore[misc]
 
@@ -166,7 +168,10 @@ class _NamedCursor:
     fetchone = partialmethod(_continue, "fetchone")
     fetchmany = partialmethod(_continue, "fetchmany")
     fetchall = partialmethod(_continue, "fetchall")
-    scroll = partialmethod(_continue, "scroll")
+
+    def scroll(self, *args: Any, **options: Any) -> None:
+        self._page = iter(())
+        self._continue("scroll", *args, **options)
 
     def __iter__(self) -> Iterator[Any]:
         return self

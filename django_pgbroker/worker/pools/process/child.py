@@ -248,13 +248,13 @@ class Child:
         self._directory.database = config.database
         self._starts = ChildStarts(config, self._send)
         self._link = ChildLink(self._page, self._send)
+        if config.logs_jobs:
+            self._job_logging.enter_context(job_log.enabled())
+        worker_event.send(None, event=WorkerEvent.CHILD_STARTED)  # A receiver can start Sentry.
         self._executor = ChildExecutor(
             self._directory, config.result_limit_bytes, self._link, HandlerHeartbeats(),
             is_muted=lambda fingerprint: fingerprint in self._muted, add_log_line=self._send_log_line,
         )  # fmt: skip
-        if config.logs_jobs:
-            self._job_logging.enter_context(job_log.enabled())
-        worker_event.send(None, event=WorkerEvent.CHILD_STARTED)
         found = {type_id: registry.find(name) for type_id, (name, _) in config.job_types.items()}
         self._directory.job_types = {type_id: job_type for type_id, job_type in found.items() if job_type}
         if config.memory_limit_mb:
