@@ -8,7 +8,7 @@ import psycopg
 import pytest
 from django.contrib.auth.models import Group
 from django.core.signals import request_started
-from django.db import DatabaseError, DataError, connection, connections, transaction
+from django.db import DatabaseError, DataError, NotSupportedError, connection, connections, transaction
 from django.test.utils import CaptureQueriesContext
 from psycopg import sql
 
@@ -478,9 +478,22 @@ def test_a_cursor_of_a_transaction_does_not_continue_with_the_last_tenant_of_its
     assert isinstance(caught.value.__cause__, psycopg.errors.InvalidCursorName)
 
 
-def test_a_cursor_starts_again_after_a_scroll(wrapper):
+@pytest.mark.parametrize("declare", ["declare h cursor with hold", '/* a */ DECLARE "h" NO SCROLL CURSOR\nWITH  HOLD'])
+def test_sql_cannot_hold_a_cursor_past_its_transaction(wrapper, declare):
+    with tenant("acme"), wrapper.cursor() as cursor:
+        with transaction.atomic():
+            with pytest.raises(NotSupportedError):
+                cursor.execute(f"{declare} for {SETTING}")
+            cursor.execute("declare plain cursor for select 'cursor with hold for'")
+        cursor.execute(f"{declare} for {SETTING}")
+        assert cursor.execute("fetch h").fetchone()[0] == "acme"
+        cursor.execute("close h")
+
+
+@pytest.mark.parametrize(("mode", "expected"), [("absolute", [1, 2, 3]), ("relative", [2, 3])])
+def test_a_scroll_neither_repeats_nor_skips_rows(wrapper, mode, expected):
     with tenant("acme"), transaction.atomic(), wrapper.connection.cursor("c", scrollable=True) as cursor:
         cursor.execute("select generate_series(1, 3)")
         next(cursor)
-        cursor.scroll(0, mode="absolute")
-        assert list(cursor) == [(1,), (2,), (3,)]
+        cursor.scroll(0, mode=mode)
+        assert [number for (number,) in cursor] == expected

@@ -169,9 +169,10 @@ class _NamedCursor:
     fetchmany = partialmethod(_continue, "fetchmany")
     fetchall = partialmethod(_continue, "fetchall")
 
-    def scroll(self, *args: Any, **options: Any) -> None:
-        self._page = iter(())
-        self._continue("scroll", *args, **options)
+    def scroll(self, value: int, mode: str = "relative") -> None:
+        if mode == "absolute":
+            self._page = iter(())
+        self._continue("scroll", value, mode)
 
     def __iter__(self) -> Iterator[Any]:
         return self

@@ -40,6 +40,9 @@ _CLEAR_SESSION = ("begin; ", "set pgbroker.tenant = ''; ", "set pgbroker.tenants
 #: A lock must come before the transaction's snapshot, and PostgreSQL must be able to refuse it outside of one.
 _LOCK = re.compile(COMMENTS + r"lock\b[^;]*;?\s*", _FLAGS)
 
+#: A commit runs the rest of such a cursor's query, with the tenants of the transaction's last one.
+_HELD_CURSOR = re.compile(COMMENTS + r"declare\s[^;']*?\bcursor\s+with\s+hold\b", _FLAGS)
+
 _STATES_TENANT = re.compile(
     r"set(?:\s+local\s+\"?pgbroker\.(tenants?)\b|_config\s*\(\s*(?:'pgbroker\.tenant|%))", _FLAGS
 )
@@ -85,6 +88,11 @@ def _replace_cursors(wrapper: BaseDatabaseWrapper) -> None:
 def _list_statements(connection: psycopg.Connection[Any], text: str) -> tuple[str, ...]:
     if not get_settings().tenancy:
         return ()
+    if _HELD_CURSOR.match(text) and not runs_alone(connection):
+        raise psycopg.NotSupportedError(
+            "With TENANCY, a cursor can't outlive its transaction, because it could return another tenant's rows. "
+            "Declare it before the transaction, or remove WITH HOLD."
+        )
     scope = active_scope.get()
     if _marks and (scope != NO_TENANT or connection.pgconn.transaction_status == TransactionStatus.IDLE):
         _marks.pop(connection, None)
