@@ -42,7 +42,10 @@ class Stopping:
     """
 
     def __init__(self, on_change: Callable[[], None] = lambda: None) -> None:
+        #: No more work may start.
         self.drain = threading.Event()
+        #: The process may be killed soon, so its grace period has begun. Implies ``drain``.
+        self.terminate = threading.Event()
         self.abort = threading.Event()
         self.on_change = on_change
         self._received = 0
@@ -51,10 +54,15 @@ class Stopping:
         self._escalates = True
         self._first: tuple[int, float] | None = None
 
-    def request_drain(self) -> None:
-        """Finish the running jobs and claim no more."""
+    def request_finish(self) -> None:
+        """Claim no more, and exit when the running jobs have finished, however long they take."""
         self.drain.set()
         self.on_change()
+
+    def request_drain(self) -> None:
+        """Claim no more, and give the running jobs a grace period, as the first signal does."""
+        self.terminate.set()
+        self.request_finish()
 
     def request_abort(self) -> None:
         """Release all jobs and exit immediately."""
@@ -95,7 +103,7 @@ class Stopping:
             self._is_handling = False
 
     def _take_step(self) -> None:
-        if not self.drain.is_set():
+        if not self.terminate.is_set():
             self.request_drain()
         elif self._escalates:
             self.request_abort()

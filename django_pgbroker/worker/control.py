@@ -102,10 +102,10 @@ class Controller:
             telemetry.info("worker.command_received", "Immediate stop requested by an operator.")
             self.is_stopped_by_operator = True
             self._state.stopping.request_abort()
-        elif commands.drain and not self._state.stopping.drain.is_set():
+        elif commands.drain and not self.is_stopped_by_operator:
             telemetry.info("worker.command_received", "Drain requested by an operator.")
             self.is_stopped_by_operator = True
-            self._state.stopping.request_drain()
+            self._state.stopping.request_finish()
         self._requested = (commands.concurrency, commands.paused_queues)
         if self._state.breakers.record(commands.suspensions) or self._requested != (self._size, self._paused):
             self._state.inbox.wake()
@@ -171,7 +171,7 @@ class WorkerLink:
             return _STALLED
         if self._keeper.is_renewal_overdue:
             return _RENEWAL_OVERDUE
-        return _DRAINING if self._state.stopping.drain.is_set() else None
+        return _DRAINING if self._state.stopping.terminate.is_set() else None
 
     def deadline_of(self, claim: ClaimedJob, elapsed_seconds: float) -> datetime | None:
         return find_deadline(claim, elapsed_seconds, self._clock.now())

@@ -43,7 +43,10 @@ _MEBIBYTE = 1_048_576
 
 
 class Drain:
-    """Release waiting jobs, let running jobs finish for ``DRAIN_SECONDS``, then interrupt them. Main thread only."""
+    """Release waiting jobs, and let running jobs finish. Main thread only.
+
+    Only a process that must terminate interrupts its jobs, after a grace period of ``DRAIN_SECONDS``.
+    """
 
     def __init__(self, session: Session, state: WorkerState, pools: Pools, keeper: LeaseKeeper) -> None:
         self._stopping = state.stopping
@@ -54,13 +57,14 @@ class Drain:
         self._is_celery = session.options.is_celery
         self._identify = session.directory.identify
         self._directory = session.directory
+        self._has_begun = False
         self._until: float | None = None
         #: Whether jobs were left for their leases to expire.
         self.has_unreleased_jobs = False
 
     @property
     def seconds_left(self) -> float | None:
-        """The time that running jobs have left, or ``None`` before the drain."""
+        """The time that running jobs have left, or ``None`` before the grace period."""
         return None if self._until is None else max(self._until - time.monotonic(), 0.0)
 
     @property
@@ -79,6 +83,8 @@ class Drain:
         if self._until is None:
             self._begin(until)
         release_waiting(self._pools, self._in_flight)
+        if self._until is None:
+            return
         now = time.monotonic()
         ends = [self._until, until, now if self._stopping.abort.is_set() else None]
         self._until = min(end for end in ends if end is not None)
@@ -90,10 +96,13 @@ class Drain:
             self.abandon_claims("its row is locked")
 
     def _begin(self, until: float | None) -> None:
-        now = time.monotonic()
-        self._until = now + self._seconds if until is None else min(now + self._seconds, until)
-        seconds = max(self._until - now, 0.0)
-        limit = "" if self._is_celery else f" up to {seconds:.3g}s"
+        now, limit = time.monotonic(), ""
+        if self._stopping.terminate.is_set() or self._stopping.abort.is_set():
+            self._until = now + self._seconds if until is None else min(now + self._seconds, until)
+            limit = "" if self._is_celery else f" up to {max(self._until - now, 0.0):.3g}s"
+        elif self._has_begun:
+            return
+        self._has_begun = True
         telemetry.info("worker.draining", f"Shutting down. Waiting{limit} for running jobs.", held=len(self._in_flight))
         self._keeper.request_heartbeat()
 

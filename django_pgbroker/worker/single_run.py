@@ -177,9 +177,9 @@ class SingleRun:
             self._write(f"Stopping the job ({stop.kind.value}). ctx.should_stop() now returns True.")
 
     def receive(self, commands: ControlCommands) -> None:
-        if (commands.stop or commands.drain) and not self._state.stopping.drain.is_set():
+        if commands.stop and not self._state.stopping.abort.is_set():
             self._write("Stop requested by an operator. ctx.should_stop() now returns True.")
-            self._state.stopping.request_drain()
+            self._state.stopping.request_abort()
 
     @contextmanager
     def _on_signals(self) -> Iterator[None]:
@@ -194,7 +194,7 @@ class SingleRun:
     def _on_signal(self, _number: int, _frame: FrameType | None) -> None:
         """The first signal asks the handler to stop. The next one interrupts it."""
         if not self._state.stopping.drain.is_set():
-            self._state.stopping.drain.set()
+            self._state.stopping.request_drain()
             self._write("ctx.should_stop() now returns True. Press Ctrl-C again to interrupt the job.")
         elif self._region.thread_id is not None:
             raise JobStopped(_ABORTED)

@@ -227,7 +227,7 @@ def _wait(woken: int, seconds: float | None) -> None:
 
 
 def follow_control_pipe(reader: int, stopping: Stopping) -> None:
-    """In a worker, read the supervisor's commands in a daemon thread. Drain if the supervisor dies."""
+    """In a worker, read the supervisor's commands in a daemon thread. If it dies, finish the jobs and exit."""
     os.set_inheritable(reader, False)
     threading.Thread(
         target=_read_control_pipe, args=(reader, stopping), name="pgbroker-control-pipe", daemon=True
@@ -240,4 +240,4 @@ def _read_control_pipe(reader: int, stopping: Stopping) -> None:
             stopping.request_abort()
         else:
             stopping.request_drain()
-    stopping.request_drain()
+    stopping.request_finish()

@@ -249,6 +249,8 @@ class Worker:
         self.health.record_iteration()
         self._options_ended.set()
         self._announce_drain()
+        if self.stopping.drain.is_set():
+            session.shorten_timeout()
         timeout = 1.0 if self._outage.is_active else 5.0
         self._starts.stop()
         self._keeper.stop()
@@ -528,17 +530,19 @@ class Worker:
 
     def _check_stopping(self) -> None:
         """Keep a hanging poll cycle from outlasting the drain. Called in a signal handler or by the lease keeper."""
-        if self.session:
+        if self.session and self.stopping.terminate.is_set():
             self.session.shorten_timeout()
         self._state.inbox.wake()
 
     # -------------------------------------------------------------------------------------------- recovery
 
     def _check_recycling(self) -> None:
+        if self.stopping.drain.is_set():
+            return
         if self._recycler.is_exhausted:
             release_waiting(self._pools, self._state.in_flight)
         if self._recycler.check(self._pools.hung_count, is_idle=self._state.in_flight.is_empty and not self._found):
-            self.stopping.request_drain()
+            self.stopping.request_finish()
 
     def _recover(self, session: Session, error: Exception) -> None:
         self._found = []  # recover_commit() releases these claims.
@@ -553,7 +557,7 @@ class Worker:
         try:
             with self._watchdog.ignoring_loop():
                 session.reconnect()
-            if self.stopping.drain.is_set():
+            if self.stopping.terminate.is_set():
                 session.shorten_timeout()
             self._state.in_flight.forget(
                 recover_commit(session, self._state.in_flight.claims, self._state.in_flight.results)

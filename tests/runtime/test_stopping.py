@@ -84,6 +84,15 @@ def test_signal_after_drain_request_aborts():
     assert flags(stopping) == (True, True)
 
 
+def test_first_signal_to_a_finishing_process_only_starts_its_grace_period():
+    stopping = Stopping()
+    stopping.request_finish()
+    assert not stopping.terminate.is_set()
+    with stopping.on_signals():
+        signal.raise_signal(signal.SIGTERM)
+    assert (stopping.terminate.is_set(), stopping.abort.is_set()) == (True, False)
+
+
 def test_abort_implies_drain():
     stopping = Stopping()
     stopping.request_abort()

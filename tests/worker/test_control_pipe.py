@@ -36,7 +36,7 @@ def test_closed_pipe_triggers_drain(control_pipe):
     writer, stopping = control_pipe
     os.close(writer)
     assert stopping.drain.wait(60)
-    assert not stopping.abort.is_set()
+    assert not stopping.terminate.is_set()
 
 
 def test_bad_file_descriptor_raises():

@@ -57,6 +57,7 @@ from django_pgbroker.store.celery_messages import Subscription
 from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.worker.fetching.throttle import Throttle
 from django_pgbroker.worker.options import MAX_SLOTS, QueueShare, WorkerOptions
+from django_pgbroker.worker.shutdown import RECYCLED
 from django_pgbroker.worker.worker import Worker
 
 #: The threads for built-in jobs, such as bulk actions and outbox deliveries.
@@ -174,7 +175,7 @@ class Sidecar:
             telemetry.error("worker.start_failed", f"Can't consume from pgbroker://. {error}", exc_info=error)
         finally:
             for other in self._workers.values():
-                (other.stopping.request_abort if status else other.stopping.request_drain)()
+                (other.stopping.request_abort if status not in (0, RECYCLED) else other.stopping.request_finish)()
             self._statuses.put(status)
 
     def _on_worker_event(self, *, event: WorkerEvent, **more: Any) -> None:
