@@ -35,7 +35,7 @@ services:
     deploy:
       replicas: 2
     restart: unless-stopped
-    stop_grace_period: 60s  # Longer than DRAIN_SECONDS.
+    stop_grace_period: 360s  # Longer than DRAIN_SECONDS, and than any job that can't be repeated.
     depends_on:
       migrate:
         condition: service_completed_successfully

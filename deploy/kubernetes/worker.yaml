@@ -15,7 +15,7 @@ spec:
     metadata:
       labels: {app: worker-default}
     spec:
-      terminationGracePeriodSeconds: 60  # Longer than DRAIN_SECONDS.
+      terminationGracePeriodSeconds: 360  # Longer than DRAIN_SECONDS, and than any job that can't be repeated.
       automountServiceAccountToken: false
       containers:
         - name: worker

@@ -267,8 +267,10 @@ class Settings:
         3600, "The period in which process deaths are counted for a job type.", 1, 86_400
     )
     drain_seconds: float = _setting(
-        30, "How long running jobs can take to finish after SIGTERM or Ctrl-C.", 0, 86_400
-    )
+        30,
+        "How long running jobs can take to finish after SIGTERM or Ctrl-C. Jobs that can't be repeated have no limit.",
+        0, 86_400,
+    )  # fmt: skip
     poll_min_seconds: float = _setting(0.01, "The minimum interval between polls for jobs.", 0.001, 60)
     poll_max_seconds: float = _setting(5, "The maximum interval between polls for jobs.", 0.01, 3_600)
     prefetch_limit: int = _setting(

@@ -29,10 +29,11 @@ class Stop(NamedTuple):
     @property
     def is_forced(self) -> bool:
         """Whether the worker interrupts the handler, instead of only asking it to stop."""
-        return self.kind in (StopKind.CANCELLED, StopKind.TIMED_OUT) or self == LEASE_NOT_RENEWED
+        return self.kind in (StopKind.CANCELLED, StopKind.TIMED_OUT) or self in (LEASE_NOT_RENEWED, GRACE_PERIOD_OVER)
 
 
 LEASE_NOT_RENEWED = Stop(StopKind.LOST, "lease could not be renewed in time")
+GRACE_PERIOD_OVER = Stop(StopKind.DRAINING, "worker could not wait for the job to finish")
 
 
 class JobStopped(BaseException):

@@ -4,7 +4,7 @@ import math
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import Context
 from dataclasses import replace
@@ -24,11 +24,13 @@ from django_pgbroker.worker.connection_budget import make_budget, shrink_pools
 from django_pgbroker.worker.options import ALL_QUEUES, QueueShare, WorkerOptions
 from django_pgbroker.worker.worker import Worker
 
-#: How long running jobs can take to finish. The server can't replace the process meanwhile.
+#: How long jobs that can be repeated can take to finish. The server can't replace the process meanwhile.
 DRAIN_SECONDS = 2.0
 
-#: How long to wait for the worker to drain and release the remaining jobs.
+#: How long to wait for the worker to drain and release the remaining jobs, after those that can't be repeated.
 STOP_SECONDS = 8.0
+
+_CHECK_SECONDS = 0.1
 
 #: The worker uses this share of the server's connection limit. The rest is for requests and commands.
 _CONNECTION_SHARE = 0.4
@@ -57,18 +59,26 @@ class InProcessWorkers:
         self._stopped.wait()
         self._join()
 
-    def stop(self) -> bool:
-        """Drain the workers. Return whether handlers are still running although their jobs were released."""
+    def stop(self, is_aborted: Callable[[], bool] = bool) -> bool:
+        """Drain the workers. Return whether handlers are still running although their jobs were released.
+
+        Jobs that can't be repeated are waited for until ``is_aborted``.
+        """
         self._stop_by = min(self._stop_by, time.monotonic() + STOP_SECONDS)
         self._stopped.set()
         for worker in list(self._workers.values()):
             worker.stopping.request_drain()
-        self._join()
+        self._join(is_aborted)
         return any(worker.left_running for worker in self._workers.values())
 
-    def _join(self) -> None:
+    def _join(self, is_aborted: Callable[[], bool] = bool) -> None:
         for thread in self._threads:
-            thread.join(max(self._stop_by - time.monotonic(), 0.0))
+            while thread.is_alive() and time.monotonic() < self._stop_by:
+                thread.join(_CHECK_SECONDS)
+                for worker in [each for each in list(self._workers.values()) if each.awaits_jobs]:
+                    self._stop_by = time.monotonic() + STOP_SECONDS
+                    if is_aborted():
+                        worker.stopping.request_abort()
 
     def _supervise(self, alias: str) -> None:
         backoff = BackoffTimer(first_seconds=1.0)

@@ -104,10 +104,10 @@ class _Lifecycle:
                     telemetry.warning("worker.no_graceful_stop", message)
                 self._workers.run()
 
-    def stop(self) -> bool:
+    def stop(self, is_aborted: Callable[[], bool] = bool) -> bool:
         """Return whether handlers are still running."""
         self._stopped.set()
-        return self._workers is not None and bool(self._workers.stop())
+        return self._workers is not None and bool(self._workers.stop(is_aborted))
 
 
 _lifecycle = _Lifecycle()
@@ -180,10 +180,13 @@ def _after_fork() -> None:
 
 
 def _stop_at_exit() -> None:
+    """Only Ctrl-C aborts. gunicorn and runserver's reloader repeat their SIGTERM."""
+    interrupts: list[int] = []
     with ExitStack() as stack:
         with suppress(ValueError):  # Not the main thread.
             stack.enter_context(Stopping().on_signals())  # The server's own handlers would raise in this function.
-        if _lifecycle.stop():
+            signal.signal(signal.SIGINT, lambda number, _frame: interrupts.append(number))
+        if _lifecycle.stop(lambda: bool(interrupts)):
             exit_after(_HANDLER_SECONDS, _RELOAD_STATUS if autoreload.DJANGO_AUTORELOAD_ENV in os.environ else 0)
 
 
@@ -213,8 +216,9 @@ def _wrap_uvicorn(server_class: Any) -> None:
         await startup(*args, **kwargs)
         _lifecycle.start()
 
-    async def stop(*args: Any, **kwargs: Any) -> None:
-        await asyncio.gather(shutdown(*args, **kwargs), asyncio.to_thread(_lifecycle.stop))
+    async def stop(server: Any, *args: Any, **kwargs: Any) -> None:
+        stopping = asyncio.to_thread(_lifecycle.stop, lambda: server.force_exit)
+        await asyncio.gather(shutdown(server, *args, **kwargs), stopping)
 
     server_class.startup, server_class.shutdown = start, stop
 

@@ -79,6 +79,10 @@ class InFlightJobs:
     def find(self, job_id: int) -> ClaimedJob | None:
         return self._claims.get(job_id)
 
+    def can_repeat(self, claim: ClaimedJob) -> bool:
+        """Return whether the job would run again after an interruption."""
+        return not self.directory.job_types[claim.job_type_id].at_most_once
+
     def identify(self, job_id: int, lease_token: int) -> JobIdentity:
         """Return the log fields of a claim, even if a newer claim has replaced it."""
         claim = self._replaced_claims.get(lease_token) or self._claims.get(job_id)

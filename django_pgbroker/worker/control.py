@@ -171,7 +171,14 @@ class WorkerLink:
             return _STALLED
         if self._keeper.is_renewal_overdue:
             return _RENEWAL_OVERDUE
-        return _DRAINING if self._state.stopping.terminate.is_set() else None
+        return _DRAINING if self._state.stopping.terminate.is_set() and not self._may_finish(lease_token) else None
+
+    def _may_finish(self, lease_token: int) -> bool:
+        """Return whether a shutdown waits for this job, because stopping it would make a dead letter."""
+        in_flight = self._state.in_flight
+        return not self._state.stopping.abort.is_set() and any(
+            claim.lease_token == lease_token and not in_flight.can_repeat(claim) for claim in in_flight.claims
+        )
 
     def deadline_of(self, claim: ClaimedJob, elapsed_seconds: float) -> datetime | None:
         return find_deadline(claim, elapsed_seconds, self._clock.now())

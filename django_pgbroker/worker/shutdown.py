@@ -1,5 +1,6 @@
 """Shut a worker down: decide when to recycle the process, and drain its jobs."""
 
+import math
 import os
 import sys
 import threading
@@ -15,6 +16,7 @@ from django_pgbroker.domain.failures.no_retry import forbid_retry
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.stops import GRACE_PERIOD_OVER
 from django_pgbroker.runtime.tracing import find_tracer
 from django_pgbroker.worker.claims import release_waiting
 from django_pgbroker.worker.handlers.events import log_outcome
@@ -45,12 +47,14 @@ _MEBIBYTE = 1_048_576
 class Drain:
     """Release waiting jobs, and let running jobs finish. Main thread only.
 
-    Only a process that must terminate interrupts its jobs, after a grace period of ``DRAIN_SECONDS``.
+    Only a process that must terminate interrupts its jobs, after a grace period of ``DRAIN_SECONDS``. It still waits
+    for those that can't be repeated, unless it is aborted or can't renew their leases.
     """
 
     def __init__(self, session: Session, state: WorkerState, pools: Pools, keeper: LeaseKeeper) -> None:
         self._stopping = state.stopping
         self._in_flight = state.in_flight
+        self._stops = state.stops
         self._pools = pools
         self._keeper = keeper
         self._seconds = session.options.settings.drain_seconds
@@ -58,7 +62,12 @@ class Drain:
         self._identify = session.directory.identify
         self._directory = session.directory
         self._has_begun = False
+        #: When the grace period ends, and when the worker must exit.
         self._until: float | None = None
+        self._exit_at = math.inf
+        #: The IDs of the running jobs that the worker waits for beyond the grace period.
+        self.awaited_ids: list[int] = []
+        self._has_logged_wait = False
         #: Whether jobs were left for their leases to expire.
         self.has_unreleased_jobs = False
 
@@ -70,12 +79,12 @@ class Drain:
     @property
     def is_over(self) -> bool:
         """Whether the worker must exit even if it still holds jobs."""
-        return self._stopping.abort.is_set() or self.seconds_left == 0.0
+        return self._stopping.abort.is_set() or time.monotonic() >= self._exit_at
 
     @property
     def is_long_over(self) -> bool:
         """Whether the time for releasing jobs has run out too."""
-        return self._until is not None and time.monotonic() >= self._until + _LAST_SECONDS
+        return time.monotonic() >= self._exit_at + _LAST_SECONDS
 
     def step(self, *, is_busy: bool) -> None:
         """Advance the drain. ``is_busy`` says whether the last poll cycle found a locked row."""
@@ -88,10 +97,14 @@ class Drain:
         now = time.monotonic()
         ends = [self._until, until, now if self._stopping.abort.is_set() else None]
         self._until = min(end for end in ends if end is not None)
+        running = self._pools.running_ids()
+        self._plan_exit(running, self._until)
         if self._stopping.abort.is_set():
-            self._interrupt_running("worker stopped immediately")
+            self._interrupt_running(running, "worker stopped immediately")
+        elif now >= self._until and self.awaited_ids:
+            self._stop_others(running)
         elif now >= self._until:
-            self._interrupt_running("worker stopped before the job finished")
+            self._interrupt_running(running, "worker stopped before the job finished")
         if is_busy and self.is_long_over:
             self.abandon_claims("its row is locked")
 
@@ -106,8 +119,41 @@ class Drain:
         telemetry.info("worker.draining", f"Shutting down. Waiting{limit} for running jobs.", held=len(self._in_flight))
         self._keeper.request_heartbeat()
 
-    def _interrupt_running(self, reason: str) -> None:
-        running = self._leave_out_unstarted(self._in_flight.without_result())
+    def _plan_exit(self, running: set[int], until: float) -> None:
+        is_forced = self._stopping.abort.is_set() or self._keeper.has_given_up
+        claims = () if is_forced else self._in_flight.without_result()
+        awaited = [claim.id for claim in claims if claim.id in running and not self._in_flight.can_repeat(claim)]
+        now = time.monotonic()
+        if awaited:
+            self._exit_at = math.inf
+        elif is_forced:
+            self._exit_at = min(self._exit_at, max(until, now))
+        elif self._exit_at == math.inf:
+            # The last outcome gets a whole grace period to be recorded, for example during a failover.
+            self._exit_at = now + self._seconds if self.awaited_ids else until
+        self.awaited_ids = awaited
+
+    def _stop_others(self, running: set[int]) -> None:
+        """Release the jobs that can be repeated. The process stays, so their handlers must be stopped."""
+        if not self._has_logged_wait:
+            self._has_logged_wait = True
+            message = "Still waiting for jobs that can't be repeated. A second signal makes them dead letters."
+            telemetry.info("worker.draining", message, job_ids=self.awaited_ids)
+        claims = [each for each in self._in_flight.without_result() if each.id in running]
+        stopped = [each for each in claims if self._in_flight.can_repeat(each) and self._stop_handler(each)]
+        self._in_flight.interrupt(self._interrupt_all(stopped, GRACE_PERIOD_OVER.reason))
+
+    def _stop_handler(self, claim: ClaimedJob) -> bool:
+        """Return ``False`` if the handler delivers its own outcome, or the timeout monitor does."""
+        self._stops.add(claim.lease_token, GRACE_PERIOD_OVER)
+        self._pools.interrupt(claim.lease_token, GRACE_PERIOD_OVER, is_last_call=True)
+        return self._pools.abandon(claim.lease_token)
+
+    def _interrupt_running(self, running: set[int], reason: str) -> None:
+        claims = self._leave_out_unstarted(self._in_flight.without_result(), running)
+        self._in_flight.interrupt(self._interrupt_all(claims, reason))
+
+    def _interrupt_all(self, running: list[ClaimedJob], reason: str) -> list[AttemptResult]:
         for claim in running:
             telemetry.warning(
                 "job.interrupted", f"Job interrupted: {reason}.", about=self._identify(claim), token=claim.lease_token
@@ -118,20 +164,19 @@ class Drain:
                 log_outcome(self._identify(claim), claim, result)
                 if tracer := find_tracer():
                     tracer.end_unfinished(claim, self._identify, result)
-        self._in_flight.interrupt(results)
+        return results
 
     def _interrupt(self, claim: ClaimedJob, reason: str) -> AttemptResult:
         job_type = self._directory.job_types[claim.job_type_id]
         return forbid_retry(interrupt(claim, reason, job_type.max_interruptions), job_type)
 
-    def _leave_out_unstarted(self, claims: list[ClaimedJob]) -> list[ClaimedJob]:
+    def _leave_out_unstarted(self, claims: list[ClaimedJob], running: set[int]) -> list[ClaimedJob]:
         """Return the claims to interrupt. An at-most-once job that isn't running gets time to deliver its own outcome.
 
         It has just finished, or it is waiting inside a child process. A child that is stuck in C code can't return such
         a job, so the children are killed, which shows that it never started.
         """
-        running, job_types = self._pools.running_ids(), self._directory.job_types
-        kept = [each for each in claims if each.id in running or not job_types[each.job_type_id].at_most_once]
+        kept = [each for each in claims if each.id in running or self._in_flight.can_repeat(each)]
         if len(kept) == len(claims) or self.is_long_over:
             return claims
         for pool in self._pools:

@@ -195,7 +195,10 @@ class SingleRun:
         """The first signal asks the handler to stop. The next one interrupts it."""
         if not self._state.stopping.drain.is_set():
             self._state.stopping.request_drain()
-            self._write("ctx.should_stop() now returns True. Press Ctrl-C again to interrupt the job.")
+            in_flight = self._state.in_flight
+            is_asked = all(map(in_flight.can_repeat, in_flight.claims))
+            effect = "ctx.should_stop() now returns True" if is_asked else "This job can't be repeated, so it continues"
+            self._write(f"{effect}. Press Ctrl-C again to interrupt the job.")
         elif self._region.thread_id is not None:
             raise JobStopped(_ABORTED)
 

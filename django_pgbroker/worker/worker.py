@@ -101,6 +101,7 @@ class Worker:
         self.claim_stats = self._state.claim_stats
         self.session: Session | None = None
         self._has_announced_drain = False
+        self._drain_awaits: Callable[[], bool] = bool
         self._options_ended = threading.Event()
         #: The number of handlers still running when ``run`` returned. Their jobs were released.
         self.left_running = 0
@@ -142,6 +143,11 @@ class Worker:
         if self.stopping.abort.is_set() or self._drain.has_unreleased_jobs:
             return 1
         return RECYCLED if self._recycler.reason else 0
+
+    @property
+    def awaits_jobs(self) -> bool:
+        """Whether a shutdown is waiting for jobs that can't be repeated. Any thread can read this."""
+        return self._drain_awaits()
 
     def poll_now(self) -> None:
         """Poll every queue. Any thread can call this."""
@@ -220,6 +226,7 @@ class Worker:
         )
         self._watchdog = Watchdog(keeper, pools, state, self.health, self._on_expiry)
         self._drain = Drain(session, state, pools, keeper)
+        self._drain_awaits = lambda: bool(self._drain.awaited_ids)
         self.health.attach(session.worker_id, keeper, pools.running_ids)
 
         protect_forks()

@@ -101,11 +101,14 @@ def test_crashes_quarantine_neither_a_task_nor_its_name(app, start, name):
 
 
 @pytest.mark.expects_errors("job.dead")
-def test_a_task_that_a_shutdown_interrupts_is_not_run_again(app, start, events):
-    worker = start(DRAIN_SECONDS=0.2)
+def test_a_shutdown_waits_for_a_task_and_a_second_signal_does_not_repeat_it(app, start, events):
+    worker = start(DRAIN_SECONDS=0)
     result = app.send_task("sleep", ["sleep"])
     wait_until(lambda: "sleep" in events(), "the task starts")
     worker.send(signal.SIGTERM)
+    wait_until(lambda: "job_ids=" in worker.output, "the grace period is over")
+    assert job_of(result).status() is JobState.RUNNING
+    worker.send_again(signal.SIGTERM)
 
     with pytest.raises(WorkerLostError):
         result.get(**WAIT)

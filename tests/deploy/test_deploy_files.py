@@ -12,7 +12,9 @@ SYNC_SECONDS = 15
 
 @pytest.mark.parametrize("name", [name for name in running("pgbroker_worker") if name != "dockerfile"])
 def test_the_grace_period_leaves_time_after_the_drain(name):
-    assert SERVICES[name].grace_seconds >= read_settings({}, ["default"]).drain_seconds + 15
+    defaults = read_settings({}, ["default"])
+    longest_job = defaults.default_timeout_seconds + defaults.stop_grace_seconds
+    assert SERVICES[name].grace_seconds >= max(defaults.drain_seconds, longest_job) + 15
 
 
 @pytest.mark.parametrize("name", [name for name, service in SERVICES.items() if service.probes])

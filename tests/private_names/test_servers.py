@@ -46,7 +46,7 @@ def test_uvicorn_calls_startup_and_shutdown(monkeypatch):
         async def main_loop(self):
             calls.append("serve")
 
-    lifecycle = SimpleNamespace(start=lambda: calls.append("start"), stop=lambda: calls.append("stop"))
+    lifecycle = SimpleNamespace(start=lambda: calls.append("start"), stop=lambda _is_aborted: calls.append("stop"))
     monkeypatch.setattr(servers, "_lifecycle", lifecycle)
     assert uvicorn.Server.__module__ == "uvicorn.server"
     servers._wrap_uvicorn(Server)

@@ -1,8 +1,13 @@
 """Test which running jobs a worker waits for before it exits."""
 
+import asyncio
+import threading
+import time
+
 import pytest
 
 from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.in_process import runner
 from django_pgbroker.models import Execution, Job, Worker
 from django_pgbroker.operations.actions.workers import drain_worker
 from django_pgbroker.worker.shutdown import RECYCLED
@@ -67,3 +72,72 @@ def test_signal_ends_the_wait_of_a_drain(long_job, start, gate):
     wait_for_renewal_while_draining(handle)
     assert worker.drain() == 0
     assert (outcomes(handle), handle.status()) == ([Outcome.INTERRUPTED], JobState.PENDING)
+
+
+def test_signal_waits_for_at_most_once_jobs_and_stops_the_others(declare, start, gate):
+    started, stopped = threading.Semaphore(0), []
+
+    @declare(at_most_once=True)
+    def once(ctx):
+        gate.wait()
+        ctx.raise_if_stopped()
+
+    @declare(at_most_once=True)
+    async def once_async(ctx):
+        await asyncio.to_thread(gate.wait)
+        ctx.raise_if_stopped()
+
+    @declare()
+    def busy():
+        try:
+            started.release()
+            for _ in range(6000):
+                time.sleep(0.01)
+        finally:
+            stopped.append("thread")
+
+    @declare()
+    async def busy_async():
+        try:
+            started.release()
+            await asyncio.sleep(60)
+        finally:
+            stopped.append("task")
+
+    kept, others = [once.enqueue(), once_async.enqueue()], [busy.enqueue(), busy_async.enqueue()]
+    worker = start()
+    gate.wait_until_arrived(2)
+    assert all(started.acquire(timeout=60) for _ in others)
+    worker.worker.stopping.request_drain()
+    wait_until(lambda: all(each.status() is JobState.PENDING for each in others), "the others are released")
+    wait_until(lambda: len(stopped) == 2, "their handlers have ended", seconds=10)
+    wait_for_renewal_while_draining(kept[0])
+    gate.open()
+    assert worker.join() == 0
+    assert [outcomes(each) for each in (*kept, *others)] == [[Outcome.COMPLETED]] * 2 + [[Outcome.INTERRUPTED]] * 2
+
+
+def test_web_process_waits_for_an_at_most_once_job(declare, gate, broker_database, monkeypatch):
+    monkeypatch.setattr(runner, "STOP_SECONDS", 0.5)
+
+    @declare(at_most_once=True)
+    def once():
+        gate.wait()
+
+    handle = once.enqueue()
+    workers, checks = runner.InProcessWorkers(), []
+    threading.Thread(target=workers.run, daemon=True).start()
+    gate.wait_until_arrived()
+    (worker,) = workers._workers.values()
+    worker.stopping.request_drain()
+    wait_until(lambda: worker.awaits_jobs, "the grace period is over")
+
+    def finish_late():
+        checks.append(1)
+        if len(checks) == 7:
+            gate.open()
+            monkeypatch.setattr(runner, "STOP_SECONDS", 60)
+            workers._stop_by += 60
+
+    workers.stop(finish_late)
+    assert outcomes(handle) == [Outcome.COMPLETED]

@@ -122,12 +122,14 @@ def test_job_whose_child_dies_is_dead_until_it_is_redriven(start, tracker):
 def test_shutdown_releases_the_jobs_that_wait_inside_a_stuck_child(start, tracker, tmp_path):
     path = tmp_path / "starts"
     stuck = enqueue_backlog(tracker, path, "hold the GIL")
-    worker = start("--child-processes", "1", settings={**IN_CHILDREN, "DRAIN_SECONDS": 1})
+    worker = start("--child-processes", "1", settings={**IN_CHILDREN, "DRAIN_SECONDS": 0})
     wait_until(lambda: stuck.id in count_starts(path), "the child is stuck")
 
     worker.send(signal.SIGTERM)
+    wait_until(lambda: "job_ids=" in worker.output, "the grace period is over")
+    worker.send_again(signal.SIGTERM)
 
-    assert worker.wait() == 0
+    assert worker.wait() == 1
     assert ids_in(JobState.DEAD) == {stuck.id}
     assert outcomes(stuck) == [Outcome.INTERRUPTED]
     assert set(Job.objects.values_list("state", "attempt", "interruptions")) == {(JobState.PENDING, 0, 0)}

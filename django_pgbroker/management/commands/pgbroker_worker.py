@@ -73,7 +73,7 @@ class Command(PrintableCommand):
 
     help = (
         "Run jobs from one or more queues. On SIGTERM or Ctrl-C, the worker finishes its running jobs and exits. A "
-        "second signal returns them to the queue immediately. Use -v 2 to log each job and its INFO messages. "
+        "second signal interrupts them immediately. Use -v 2 to log each job and its INFO messages. "
         "Example: manage.py pgbroker_worker --queues default,critical:5 --concurrency 20"
     )
     _argv: Sequence[str] | None = None

@@ -444,7 +444,9 @@ class Executor:
             )
         stop = self._link.find_stop(claim.lease_token)
         if stop is not None and stop.is_forced and not isinstance(error, TransactionEnded):
-            return decide_after_stop(claim, stop, ran, policy, error=error)
+            return decide_after_stop(
+                claim, stop, ran, policy, error=error, max_interruptions=job_type.max_interruptions
+            )
         if limit := find_exceeded(job_type.session_limits, error):
             exceeded = Stop(StopKind.TIMED_OUT, f"{limit} of {job_type.session_limits[limit]:g}s exceeded")
             return decide_after_stop(claim, exceeded, ran, policy, error=error)

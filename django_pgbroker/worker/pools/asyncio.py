@@ -210,7 +210,7 @@ class AsyncioPool:
         entry.loop_thread.call(self._cancel, entry)
 
     def _cancel(self, entry: _Entry) -> None:
-        if entry.task and self._running.get(entry.claim.lease_token) is entry:
+        if entry.task:
             entry.task.cancel()
 
     def abandon(self, lease_token: int) -> bool:
