@@ -21,7 +21,6 @@ from django_pgbroker import checks, telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.destinations import OWN_BROKER
 from django_pgbroker.domain.errors import ConfigurationError
-from django_pgbroker.domain.names import OUTBOX_QUEUE
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.runtime.db import tenant_cursors
 from django_pgbroker.runtime.discovery import discover
@@ -99,19 +98,6 @@ def _hide_setting_in_error_reports() -> None:
         hidden = report_filter.hidden_settings
         if not hidden.search("PGBROKER"):
             report_filter.hidden_settings = re.compile(f"{hidden.pattern}|^PGBROKER$", hidden.flags)
-
-
-def default_worker_queues() -> list[str]:
-    """Return ``default``, the queues of Django's tasks and ``QUEUE_DATABASES``, and the outbox queue if it is used.
-
-    With Celery, also return ``*``, because any call can name a new queue.
-    """
-    tasks = _import_task_registration()
-    mapped = [name for name in get_settings().queue_databases if "*" not in name]
-    outbox = [OUTBOX_QUEUE] if get_settings().uses_outbox else []
-    others = ["*"] if (celery := _import_celery_adapter()) and celery.find_app() else []
-    task_queues = sorted(tasks.list_task_queues() if tasks else ())
-    return list(dict.fromkeys(["default", *task_queues, *mapped, *outbox, *others]))
 
 
 def _import_celery_adapter() -> ModuleType | None:

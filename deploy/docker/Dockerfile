@@ -18,4 +18,4 @@ COPY . .
 USER 10001
 EXPOSE 8081
 ENTRYPOINT ["tini", "--"]
-CMD ["python", "manage.py", "pgbroker_worker", "--queues=*", "--health-host=0.0.0.0", "--health-port=8081"]
+CMD ["python", "manage.py", "pgbroker_worker", "--health-host=0.0.0.0", "--health-port=8081"]

@@ -31,7 +31,7 @@ services:
 
   worker:
     <<: *app
-    command: [python, manage.py, pgbroker_worker, "--queues=*", --concurrency=10, --health-host=0.0.0.0, --health-port=8081]
+    command: [python, manage.py, pgbroker_worker, --concurrency=10, --health-host=0.0.0.0, --health-port=8081]
     deploy:
       replicas: 2
     restart: unless-stopped

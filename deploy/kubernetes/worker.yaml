@@ -1,5 +1,5 @@
 # These workers serve every queue. To scale sets of queues separately, copy this file for each set. Change
-# worker-default, list the queues in --queues, and add them to the URL, as in /backlog?queues=default,mail.
+# worker-default, add --queues with the set, and add them to the URL, as in /backlog?queues=default,mail.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -24,7 +24,6 @@ spec:
             - python
             - manage.py
             - pgbroker_worker
-            - "--queues=*"
             - --concurrency=10
             - --no-maintenance
             - --health-host=0.0.0.0

@@ -17,8 +17,8 @@ from django_pgbroker import telemetry
 from django_pgbroker.backend.arguments import TaskParameters
 from django_pgbroker.backend.framework import DEFAULT_TASK_QUEUE_NAME, AnyTask, InvalidTask, task_classes
 from django_pgbroker.backend.handler import make_handler, report_failure
-from django_pgbroker.backend.settings import broker_backends, broker_queue, configured_options
-from django_pgbroker.backend.task import Declaration, find_declaration, job_type_name, list_declarations
+from django_pgbroker.backend.settings import broker_backends, configured_options
+from django_pgbroker.backend.task import Declaration, find_declaration, job_type_name
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.operations.job_types import job
 from django_pgbroker.registry import registry
@@ -134,11 +134,3 @@ def warn_if_undiscovered(task: AnyTask) -> None:
             f"tasks.py, or add {task.func.__module__!r} to PGBROKER['JOB_MODULES'].",
             job_type=job_type_name(task),
         )
-
-
-def list_task_queues() -> set[str]:
-    """Return the job queues that are named in ``TASKS`` or in a ``@task`` for this backend."""
-    backends = broker_backends()
-    names = {name for entry in backends.values() for name in entry.get("QUEUES", [DEFAULT_TASK_QUEUE_NAME])}
-    names |= {each.task.queue_name for each in list_declarations() if each.task.backend in backends}
-    return {broker_queue(str(name)) for name in names}

@@ -14,7 +14,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.failures.breakers import StoredBreaker
-from django_pgbroker.domain.names import OUTBOX_PREFIX
+from django_pgbroker.domain.names import OUTBOX_PREFIX, OUTBOX_QUEUE
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.version import __version__
 from django_pgbroker.registry import JobType, registry
@@ -331,8 +331,10 @@ def open_session(options: WorkerOptions, opened: WorkerConnections | None = None
 
 def _declare(options: WorkerOptions) -> frozenset[str]:
     """Store what the code declares, and return the implied queues."""
+    # Otherwise the outbox would seem to have no worker until its first job.
+    outbox = [OUTBOX_QUEUE] if options.serves_all_queues and options.settings.uses_outbox else []
     with all_tenants():
-        declare_names(options.database, queues=options.named_queues)
+        declare_names(options.database, queues=[*options.named_queues, *outbox])
         responses = worker_event.send(None, event=WorkerEvent.DECLARING, options=options)
         sync_limits(options.database)
     if not connections[options.database].in_atomic_block:

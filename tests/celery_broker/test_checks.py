@@ -10,7 +10,6 @@ from django.core.checks import run_checks
 from kombu.common import Broadcast
 
 from django_pgbroker import ConfigurationError
-from django_pgbroker.apps import default_worker_queues
 from django_pgbroker.contrib.celery.checks import NEWEST_TESTED
 from django_pgbroker.registry import registry
 from tests.celery_broker.helpers import declare
@@ -167,7 +166,6 @@ def test_an_app_on_another_broker_is_left_alone(app):
 
     assert not registry.knows("shop.task")
     assert messages("E024", "W025") == []
-    assert "*" not in default_worker_queues()
 
 
 def test_sending_a_task_imports_no_other_task_modules(app, echo):

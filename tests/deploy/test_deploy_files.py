@@ -26,7 +26,7 @@ def test_probes_can_reach_the_health_port(name):
 
 @pytest.mark.parametrize("name", running("pgbroker_worker"))
 def test_workers_serve_every_queue(name):
-    assert SERVICES[name].option("--queues") == "*"
+    assert SERVICES[name].option("--queues") is None
 
 
 def test_keda_asks_the_reapers_about_the_queues_of_its_workers():
@@ -34,7 +34,7 @@ def test_keda_asks_the_reapers_about_the_queues_of_its_workers():
     [port] = service["spec"]["ports"]
     queues = SERVICES[f"kubernetes-{SCALER['scaleTargetRef']['name']}"].option("--queues")
     url = f"http://reaper.{service['metadata']['namespace']}.svc:{port['port']}/backlog"
-    assert SCALER["triggers"][0]["metadata"]["url"] == (url if queues == "*" else f"{url}?queues={queues}")
+    assert SCALER["triggers"][0]["metadata"]["url"] == (url if queues is None else f"{url}?queues={queues}")
     assert service["spec"]["selector"] == pod["metadata"]["labels"]
     assert port["targetPort"] == pod["spec"]["containers"][0]["ports"][0]["name"]
 

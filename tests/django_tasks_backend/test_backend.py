@@ -26,7 +26,6 @@ from django_pgbroker import (
     job,
     redrive_jobs,
 )
-from django_pgbroker.apps import default_worker_queues
 from django_pgbroker.backend import PgBrokerBackend
 from django_pgbroker.backend.framework import InvalidTask
 from django_pgbroker.models import Job
@@ -246,14 +245,6 @@ def test_django_tasks_backport_works_alongside_django(add, monkeypatch):
     with pytest.raises(LookupError) as raised:
         add.get_result("0")
     assert isinstance(raised.value, exceptions.TaskResultDoesNotExist)
-
-
-def test_default_worker_queues(settings):
-    task(backend="second", queue_name="reports")(functions.add)
-    assert default_worker_queues() == ["default", "mail", "reports"]
-
-    settings.TASKS = {"default": {"BACKEND": IMMEDIATE, "QUEUES": ["mail"]}}
-    assert default_worker_queues() == ["default"]
 
 
 @pytest.mark.parametrize(

@@ -44,7 +44,7 @@ def test_long_job_type_list_is_shortened_in_text_and_complete_in_json(run, capsy
     declare("other.excluded")
 
     [record] = run("worker.configured", "--types", "shop.*")
-    assert json.loads(json.dumps(record.fields)) == {"queues": ["default"], "job_types": names}
+    assert json.loads(json.dumps(record.fields)) == {"queues": ["*"], "job_types": names}
     for text in (capsys.readouterr().out, record.getMessage()):
         assert mentions(text, names[0], 280)
         assert names[-1] not in text
@@ -70,7 +70,7 @@ def test_unserved_queues(run):
     factories.WorkerFactory(queues={"abandoned": 1}, heartbeat_at=datetime(2020, 1, 1, tzinfo=UTC))
     pause_queue("paused", actor="ada")
 
-    [record] = run("worker.unserved_queues")
+    [record] = run("worker.unserved_queues", "--queues", "default")
     assert record.fields["queues"] == ["abandoned", "routed", "waiting"]
     assert not run("worker.unserved_queues", "--queues", "default,abandoned,routed,waiting")
 
@@ -129,7 +129,7 @@ def test_a_check_that_hangs_or_fails_does_not_hold_up_jobs(run, monkeypatch):
     monkeypatch.setattr(report, "find_unserved_queues", hang)
     handle = handler.enqueue()
 
-    [record] = run("worker.check_failed")
+    [record] = run("worker.check_failed", "--queues", "default")
     assert "has_run=True" in record.getMessage()
     assert handle.status() is JobState.COMPLETED
 

@@ -80,8 +80,8 @@ def test_checks_report_duplicate_database_and_remote_atomic_job(declare, monkeyp
 @pytest.mark.parametrize(
     ("queues", "database", "expected"),
     [
-        (None, None, {"default": "default,outbox", "jobs": "reports,outbox"}),
-        (None, "jobs", {"jobs": "reports,outbox"}),
+        (None, None, {"default": "*", "jobs": "*"}),
+        (None, "jobs", {"jobs": "*"}),
         ("reports", None, {"jobs": "reports"}),
         ("mail,reports", None, {"default": "mail", "jobs": "reports"}),
         ("reports", "default", {"default": "reports"}),

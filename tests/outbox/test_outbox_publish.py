@@ -22,7 +22,6 @@ from django_pgbroker import (
     UnknownDestination,
     outbox,
 )
-from django_pgbroker.apps import default_worker_queues
 from django_pgbroker.conf import read_settings
 from django_pgbroker.domain.redaction import REDACTED
 from django_pgbroker.registry import registry
@@ -119,12 +118,10 @@ def test_import_needs_neither_apps_nor_client_libraries():
     subprocess.run([sys.executable, "-c", code], check=True)
 
 
-def test_job_types_and_worker_queues_follow_the_settings():
+def test_job_types_follow_the_settings():
     with override_settings(PGBROKER={}):
         assert not registry.knows(JOB_TYPE)
-        assert "outbox" not in default_worker_queues()
     assert registry.knows(JOB_TYPE)
-    assert "outbox" in default_worker_queues()
 
 
 def test_unknown_destination():

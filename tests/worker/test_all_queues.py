@@ -1,11 +1,10 @@
-"""Test ``--queues '*'``."""
+"""Test a worker that serves all queues, by default or with ``*`` in ``--queues``."""
 
 import pytest
+from django.core.management import call_command
 
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.management.startup.processes import divide_queues
 from django_pgbroker.models import Worker
-from django_pgbroker.worker.options import QueueShare
 from tests.maintenance.waiting import wait_until
 
 
@@ -58,8 +57,16 @@ def test_queue_that_only_a_newer_deploy_declares_is_served(where, start, setting
     wait_until(lambda: handle.status() is JobState.COMPLETED, "the job runs")
 
 
-def test_plain_worker_still_serves_only_the_default_queue(where, run_until_empty):
-    handle = where.using(queue="other").enqueue()
-    assert divide_queues(None, None) == {"default": (QueueShare("default"),)}
-    run_until_empty()
-    assert handle.status() is JobState.PENDING
+@pytest.mark.parametrize("option", ["--until-empty", "--burst"])
+def test_a_plain_worker_serves_every_queue(where, declare, option):
+    handles = [where.using(queue="chosen").enqueue()]
+    first = declare("tests.first", queue="mail")(lambda: handles.append(where.using(queue="later").enqueue()))
+    first.enqueue()
+    call_command("pgbroker_worker", option)
+    assert [each.result() for each in handles] == ["chosen", "later"]
+
+
+def test_the_outbox_has_a_worker_before_its_first_job(run_until_empty, settings):
+    settings.PGBROKER = {"OUTBOX": {"orders": {"url": "dummy://"}}}
+    run_until_empty("*")
+    assert "outbox" in Worker.objects.get().queues

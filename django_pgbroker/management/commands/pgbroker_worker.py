@@ -84,8 +84,7 @@ class Command(PrintableCommand):
         parser.add_argument(
             "--queues",
             help="Serve these queues, as a comma-separated list of name[:weight]. '*' means all other queues, "
-            "including those created later. Defaults to 'default', the queues of Django tasks and QUEUE_DATABASES, "
-            "and 'outbox' if it is used. If Celery's broker is pgbroker://, defaults to all queues.",
+            "including those created later. Defaults to all queues.",
         )
         parser.add_argument(
             "--strict",

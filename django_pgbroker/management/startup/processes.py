@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from django.core.management.base import CommandError
 from django.db.models import Max, Q
 
-from django_pgbroker.apps import default_worker_queues
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Job
@@ -43,12 +42,12 @@ def own_command_line(argv: Sequence[str] | None) -> list[str]:
 
 
 def divide_queues(queues: str | None, database: str | None) -> dict[str, tuple[QueueShare, ...]]:
-    """Return the queues to serve by database alias.
+    """Return the queues to serve by database alias. By default, that is every queue of every database.
 
     Passing both options overrides ``QUEUE_DATABASES``, so that a queue that has moved can be drained.
     """
     settings = get_settings()
-    shares = parse_queues(",".join(default_worker_queues()) if queues is None else queues)
+    shares = parse_queues(ALL_QUEUES if queues is None else queues)
     if database and queues is not None:
         return {database: shares}
     divided = {

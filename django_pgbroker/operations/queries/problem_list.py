@@ -141,9 +141,7 @@ def _queues_without_worker(queues: Sequence[QueueStatus]) -> Iterator[Problem]:
         get_settings().database_of(each.queue.name, each.queue._state.db) == each.queue._state.db for each in queues
     )
     if is_used and not unserved and not any(status.workers for status in queues):
-        yield Problem(
-            kind, label, "failed", Link(_("No workers are running"), Worker), (), "pgbroker_worker --queues '*'"
-        )
+        yield Problem(kind, label, "failed", Link(_("No workers are running"), Worker), (), "pgbroker_worker")
 
 
 def _unknown_types(jobs: QuerySet[Any, Any], scanned: int) -> Iterator[Problem]:
