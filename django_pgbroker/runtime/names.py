@@ -70,6 +70,12 @@ def create_missing_tenant(gateway: CallerGateway, tenant: str) -> None:
     _add(gateway, Names(tenants=(tenant,)))
 
 
+def create_missing_queues(gateway: CallerGateway, queues: Iterable[str]) -> None:
+    """Like ``create_missing_names()``, for queues without jobs. A worker for all queues only lists those that exist."""
+    if names := find_missing_names(gateway, Names({queue: ageing_of(queue, get_settings()) for queue in queues})):
+        _add(gateway, names)
+
+
 def insert_for_tenant[T](gateway: CallerGateway, tenant: str, insert: Callable[[], T | None]) -> T:
     """Return ``insert()``. If that is ``None``, the tenant is missing, so create it and insert again."""
     if (inserted := insert()) is None:
@@ -92,11 +98,9 @@ def declare_names(alias: str, queues: Iterable[str] = ()) -> None:
     served = set(queues)
     queues = {settings.default_queue, *settings.routes.values(), *(settings.queues or {})}
     queues |= {tenant.queue for tenant in settings.tenants.values() if tenant.queue}
-    queues |= {
-        each.queue
-        for each in registry.all()
-        if each.queue and (settings.queues is None or each.queue in settings.queues)
-    }
+    schedules = [*settings.schedules, *(each for job_type in registry.all() for each in job_type.schedules)]
+    named = {each.queue for each in registry.all()} | {plan.queue for each in schedules for plan in each.spec.plans}
+    queues |= {queue for queue in named if queue and (settings.queues is None or queue in settings.queues)}
     queues = served | {queue for queue in queues if _is_needed(queue, alias, settings)}
     names = Names(
         queues={queue: ageing_of(queue, settings) for queue in queues},

@@ -25,7 +25,7 @@ class Service(NamedTuple):
     grace_seconds: int | None
 
     def option(self, name):
-        return next(each.partition("=")[2] for each in self.command if each.startswith(f"{name}="))
+        return next((each.partition("=")[2] for each in self.command if each.startswith(f"{name}=")), None)
 
 
 def read_docker():

@@ -58,9 +58,8 @@ def running(kind):
             workers.stop()
             thread.join(60)
     else:
-        call_command(
-            f"pgbroker_{kind}", *{"worker": ["--until-empty", "--no-maintenance"], "scheduler": ["--once"]}[kind]
-        )
+        options = {"worker": ["--until-empty", "--no-maintenance", "--queues=default"], "scheduler": ["--once"]}
+        call_command(f"pgbroker_{kind}", *options[kind])
         yield
     for thread in threading.enumerate():
         if thread.name == "pgbroker-setup-checks":

@@ -3,6 +3,7 @@
 import pytest
 from django.core.management import call_command
 
+from django_pgbroker import create_schedule, edit_schedule
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Worker
 from tests.maintenance.waiting import wait_until
@@ -66,7 +67,10 @@ def test_a_plain_worker_serves_every_queue(where, declare, option):
     assert [each.result() for each in handles] == ["chosen", "later"]
 
 
-def test_the_outbox_has_a_worker_before_its_first_job(run_until_empty, settings):
-    settings.PGBROKER = {"OUTBOX": {"orders": {"url": "dummy://"}}}
+def test_the_queues_of_schedules_and_the_outbox_have_a_worker_before_their_first_job(where, run_until_empty, settings):
+    yearly = {"job": where.name, "cron": "@yearly"}
+    settings.PGBROKER = {"OUTBOX": {"orders": {"url": "dummy://"}}, "SCHEDULES": {"a": yearly | {"queue": "declared"}}}
+    create_schedule("b", yearly | {"queue": "created"}, actor="ada")
+    edit_schedule("b", yearly | {"queue": "edited"}, actor="ada")
     run_until_empty("*")
-    assert "outbox" in Worker.objects.get().queues
+    assert Worker.objects.get().queues.keys() >= {"outbox", "declared", "created", "edited"}

@@ -62,6 +62,13 @@ class ScheduleSpec:
     misfire: MisfireRule
     overlap: Overlap
 
+    @property
+    def plans(self) -> list[JobPlan]:
+        """The jobs that an occurrence can create, including the callbacks of a run group."""
+        if isinstance(self.target, JobPlan):
+            return [self.target]
+        return [*(member.job for member in self.target.jobs), *self.target.callbacks.values()]
+
     def as_json(self) -> dict[str, Any]:
         """Return the canonical JSON values that ``read_schedule()`` accepts."""
         data: dict[str, Any] = (

@@ -26,6 +26,7 @@ from django_pgbroker.operations.schedules.changes import (
     write_definition,
 )
 from django_pgbroker.operations.schedules.occurrences import check_entered_target, require_local_queues
+from django_pgbroker.runtime.names import create_missing_queues
 from django_pgbroker.runtime.schedule_secrets import keep_definition_secrets
 from django_pgbroker.store.schedules import definitions as store
 from django_pgbroker.store.schedules.definitions import NewSchedule
@@ -86,6 +87,7 @@ def create_schedule(
         with wrapping_errors(actions.CREATE_SCHEDULE), gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):
             now = read_clock(gateway)
             first = require_next_run(spec, now)
+            create_missing_queues(gateway, queues)
             new = NewSchedule(
                 owner, checked_name, write_definition(spec, owner), is_enabled, None, requester.name, now, first
             )
@@ -140,6 +142,7 @@ def edit_schedule(
         queues = check_entered_target(spec, locked.tenant, locked.name, json.loads(locked.definition), source)
         require_for_queues(run.actor, action, locked.tenant, queues)
         require_local_queues(queues, run.gateway.alias)
+        create_missing_queues(run.gateway, queues)
         return replace_definition(run, locked, spec)
 
 

@@ -93,7 +93,7 @@ def check_target(spec: ScheduleSpec, tenant: str, name: str) -> frozenset[str]:
     """Check that the schedule's jobs can be enqueued, and return their queues. Errors are those of ``enqueue()``."""
     settings = get_settings()
     queues = set()
-    for plan in _plans_of(spec):
+    for plan in spec.plans:
         signature = _build_signature(plan, tenant, name)
         if isinstance(spec.target, GroupTemplate):
             reject_deduplication(signature, "in a scheduled run group")
@@ -107,7 +107,7 @@ def check_entered_target(
 ) -> frozenset[str]:
     """Like ``check_target()``, but also check the arguments' types. ``former`` is the definition being edited."""
     unchanged = [plan["arguments"] for plan in list_planned_jobs(former)]
-    for plan in _plans_of(spec):
+    for plan in spec.plans:
         read_entered(registry.get(plan.job), plan.arguments, load_former=lambda: unchanged, warn=False, source=source)
     return check_target(spec, tenant, name)
 
@@ -116,7 +116,7 @@ def find_queues(spec: ScheduleSpec, tenant: str) -> frozenset[str]:
     """Return the queues of the schedule's valid jobs. It must remain possible to disable an invalid schedule."""
     settings = get_settings()
     queues = set()
-    for plan in _plans_of(spec):
+    for plan in spec.plans:
         with suppress(PgbrokerError):
             queues.add(resolve_options(registry.get(plan.job), plan.options(tenant=tenant), settings).queue)
     return frozenset(queues)
@@ -130,12 +130,6 @@ def require_local_queues(queues: Iterable[str], alias: str) -> None:
                 f"Queue {queue!r} is in database {home!r}, but the schedule is in {alias!r}. Create the schedule in "
                 f"{home!r}, with only queues of that database. If it is declared in code, run migrate for both."
             )
-
-
-def _plans_of(spec: ScheduleSpec) -> list[JobPlan]:
-    if isinstance(spec.target, JobPlan):
-        return [spec.target]
-    return [*(member.job for member in spec.target.jobs), *spec.target.callbacks.values()]
 
 
 def prepare_occurrence(
