@@ -58,6 +58,7 @@ def test_queue_that_only_a_newer_deploy_declares_is_served(where, start, setting
     wait_until(lambda: handle.status() is JobState.COMPLETED, "the job runs")
 
 
+@pytest.mark.usefixtures("broker_database")
 @pytest.mark.parametrize("option", ["--until-empty", "--burst"])
 def test_a_plain_worker_serves_every_queue(where, declare, option):
     handles = [where.using(queue="chosen").enqueue()]

@@ -14,7 +14,9 @@ def test_a_supervisor_reports_once_and_child_processes_log_their_jobs(tracker):
     tracker.enqueue(jobs.quick)
     arguments = ("--processes", "2", "--child-processes", "1", "--types", "scenario.quick", "-v", "2")
     queues = {"default": {"executor": "process"}, "mail": {}}
-    process = ManageProcess(("pgbroker_worker", *arguments), {"QUEUES": queues}, database_of_this_run())
+    process = ManageProcess(
+        ("pgbroker_worker", "--queues=default", *arguments), {"QUEUES": queues}, database_of_this_run()
+    )
     events = ("worker.configured", "worker.unserved_queues", "job.started", "job.completed")
     try:
         process.wait_until_ready(2)
