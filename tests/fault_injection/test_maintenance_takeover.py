@@ -60,16 +60,17 @@ def test_jobs_return_and_no_scheduled_run_is_lost(rows, start_bouncer, tmp_path,
 
     with ExitStack() as cleanup:
 
-        def start(options="", package=ROOT, extra=""):
+        def start(options="", package=ROOT, extra="", queue="default"):
             environment = {"DJANGO_SETTINGS_MODULE": "settings", "DATABASE": json.dumps(database), "EXTRA": extra}
-            process = Shop(package, tmp_path, environment, cleanup).start(f"django pgbroker_worker {options}")
+            command = f"django pgbroker_worker --queues {queue} {options}"
+            process = Shop(package, tmp_path, environment, cleanup).start(command)
             wait_until(Worker.objects.filter(process_id=process.pid).exists, "the worker registers")
             return process
 
         extra = "1" if setup == "other job types" else ""
         victims = [start(extra=extra), start(extra=extra)]
         wait_until(lambda: holders.count() == 2, "both are elected")
-        victims.append(start("--queues long", extra=extra))
+        victims.append(start(queue="long", extra=extra))
         standby = start(extra=extra)
         if setup == "0.4.0":
             released = find_release(RELEASES[setup])

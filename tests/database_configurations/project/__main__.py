@@ -54,7 +54,7 @@ assert jobs.debounced.enqueue(text=jobs.TEXT[0]) == first
 jobs.fails.using(queue="new").enqueue()
 finish_request()
 
-run("pgbroker_worker", "--until-empty", "--concurrency", "2", "--child-processes", "1")
+run("pgbroker_worker", "--until-empty", "--queues=default", "--concurrency", "2", "--child-processes", "1")
 run("pgbroker_queues", "pause", "new")
 connections.close_all()
 run("pgbroker_status")
