@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 from django_pgbroker.domain.errors import EncryptionKeyUnavailable
+from django_pgbroker.domain.schedules.spec import upgrade_stored
 from django_pgbroker.domain.sensitive import StoredArguments
 from django_pgbroker.domain.typed.serialization import encode, split_types
 from django_pgbroker.registry import registry
@@ -58,6 +59,7 @@ def keep_definition_secrets(definition: Any, former: Any) -> Any:
 
 def is_same_definition(stored: Any, wanted: Any, tenant: str) -> bool:
     """Compare by plain text, because each encryption gives a new token. ``stored`` must also be fully encrypted."""
+    stored = upgrade_stored(stored)
     with suppress(EncryptionKeyUnavailable):
         return bool(
             stored == encrypt_definition(stored, tenant)

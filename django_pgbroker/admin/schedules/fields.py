@@ -293,7 +293,10 @@ class ScheduleFields(ReasonForm):
         help_text=_("The maximum number of missed occurrences to run."),
     )
     catch_up_window = DurationField(
-        MIN_GRACE, MAX_WINDOW, label=_("Catch-up window"), help_text=_("Older occurrences are not caught up.")
+        MIN_GRACE,
+        MAX_WINDOW,
+        label=_("Catch-up window"),
+        help_text=_("Older occurrences are not caught up. Leave it empty for any age."),
     )
     overlap = _choice_field(OVERLAPS, _("If the previous run has not finished"))
     is_enabled = forms.BooleanField(required=False, initial=True, label=_("Enabled"))

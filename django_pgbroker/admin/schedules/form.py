@@ -31,8 +31,14 @@ from django_pgbroker.domain.errors import (
 )
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.payload import read_json
-from django_pgbroker.domain.schedules.misfire import DEFAULT_CATCH_UP_COUNT, DEFAULT_CATCH_UP_WINDOW, DEFAULT_GRACE
-from django_pgbroker.domain.schedules.spec import SCHEDULE_OPTIONS, TIMING_OPTIONS, ScheduleSpec, read_schedule
+from django_pgbroker.domain.schedules.misfire import DEFAULT_CATCH_UP_COUNT, DEFAULT_GRACE
+from django_pgbroker.domain.schedules.spec import (
+    SCHEDULE_OPTIONS,
+    TIMING_OPTIONS,
+    ScheduleSpec,
+    read_schedule,
+    upgrade_stored,
+)
 from django_pgbroker.domain.schedules.targets import JOB_OPTIONS
 from django_pgbroker.domain.schedules.time_zones import UTC_NAME, list_zones
 from django_pgbroker.domain.validation import read_required_text
@@ -73,7 +79,7 @@ class ScheduleForm(ScheduleFields):
     def fill(self, subject: Any) -> None:
         """Set the choices and the initial values."""
         self._stored = subject
-        given = redact_definition(subject) if isinstance(subject, dict) else {}
+        given = redact_definition(upgrade_stored(subject)) if isinstance(subject, dict) else {}
         declared = get_settings().queues or {}
         set_choices(self, "queue", sorted({*list_queues(), *declared}), empty=_("Job type default"))
         own = active_scope.get().names or (DEFAULT_TENANT,)
@@ -89,7 +95,6 @@ class ScheduleForm(ScheduleFields):
                 "tz": current_zone if current_zone in list_zones() else "",
                 "grace": format_duration(DEFAULT_GRACE),
                 "catch_up_count": DEFAULT_CATCH_UP_COUNT,
-                "catch_up_window": format_duration(DEFAULT_CATCH_UP_WINDOW),
                 **_write_all(given),
             }
         )
@@ -251,7 +256,7 @@ def _write_all(definition: Mapping[str, Any]) -> dict[str, Any]:
 def _write(option: str, value: Any, zone: str) -> Any:
     if option in _JSON:
         return json.dumps(value, indent=2, ensure_ascii=False)
-    if option in _DURATIONS and isinstance(value, int):
+    if option in _DURATIONS and isinstance(value, int | float):
         return format_duration(timedelta(seconds=value))
     if option in _TIMES:
         try:

@@ -241,9 +241,9 @@ def describe_misfire(rule: MisfireRule) -> str:
             return f"{late}, skip them"
         case MisfirePolicy.RUN_ONCE:
             return f"{late}, run once for all of them"
-    if rule.count == 1:
-        return f"{late}, run the latest one from the past {describe_duration(rule.window)}"
-    return f"{late}, run the latest {rule.count:,} from the past {describe_duration(rule.window)}"
+    count = "one" if rule.count == 1 else f"{rule.count:,}"
+    window = f" from the past {describe_duration(rule.window)}" if rule.window else ""
+    return f"{late}, run the latest {count}{window}"
 
 
 def describe_duration(duration: timedelta) -> str:

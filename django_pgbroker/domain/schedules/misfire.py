@@ -16,7 +16,6 @@ from django_pgbroker.domain.validation import read_schedule_choice
 
 DEFAULT_GRACE = timedelta(minutes=1)
 DEFAULT_CATCH_UP_COUNT = 10
-DEFAULT_CATCH_UP_WINDOW = timedelta(days=1)
 MIN_GRACE = timedelta(seconds=1)
 MAX_GRACE = timedelta(days=31)
 MAX_WINDOW = timedelta(days=366)
@@ -32,7 +31,7 @@ class MisfirePolicy(StrEnum):
 
     SKIP = "skip"  # Run none of them.
     RUN_ONCE = "run_once"  # Run once, and pass the missed range to the job.
-    CATCH_UP = "catch_up"  # Run the latest ones, up to a count and within a window.
+    CATCH_UP = "catch_up"  # Run the latest ones, up to a count.
 
 
 @dataclass(frozen=True)
@@ -42,18 +41,19 @@ class MisfireRule:
     Args:
         grace: How late an occurrence can be created and still count as on time, from 1 second to 31 days.
         count: The maximum number of missed occurrences that ``catch_up`` runs, from 1 to 1,000.
-        window: The maximum age of a missed occurrence that ``catch_up`` runs, up to 366 days.
+        window: The maximum age of a missed occurrence that ``catch_up`` runs, up to 366 days. ``None`` for any age.
     """
 
     policy: MisfirePolicy = MisfirePolicy.RUN_ONCE
     grace: timedelta = DEFAULT_GRACE
     count: int = DEFAULT_CATCH_UP_COUNT
-    window: timedelta = DEFAULT_CATCH_UP_WINDOW
+    window: timedelta | None = None
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "policy", read_schedule_choice("misfire", self.policy, MisfirePolicy))
         check_duration("grace", self.grace, MIN_GRACE, MAX_GRACE)
-        check_duration("window", self.window, MIN_GRACE, MAX_WINDOW)
+        if self.window is not None:
+            check_duration("window", self.window, MIN_GRACE, MAX_WINDOW)
         if type(self.count) is not int or not 1 <= self.count <= MAX_LISTED:
             raise InvalidSchedule(
                 "count", f"Expected an integer between 1 and {MAX_LISTED:,}, got {show_value(self.count)}."
@@ -146,7 +146,7 @@ def _catch_up(
     """Return the missed occurrences to run, and the range of those to drop."""
     if rule.policy is not MisfirePolicy.CATCH_UP:
         return [], missed
-    oldest = max(missed.first, now - rule.window)
+    oldest = missed.first if rule.window is None else max(missed.first, now - rule.window)
     latest = takewhile(lambda each: each >= oldest, recurrence.walk_back_from(missed.last + _TICK))
     kept = list(islice(latest, rule.count))[::-1]
     last_dropped = recurrence.previous_before(kept[0]) if kept else missed.last

@@ -52,6 +52,10 @@ SCHEDULE_OPTIONS = (*JOB_OPTIONS, "run_group", *TIMING_OPTIONS)
 
 _ONE_SECOND = timedelta(seconds=1)
 
+#: Up to 0.6.0, a definition without a ``catch_up_window`` was stored with this integer. So a window of a day that
+#: someone has chosen is stored as a float, which JSON keeps apart. A new key would stop those releases' schedulers.
+_FORMER_WINDOW = 86_400
+
 
 @dataclass(frozen=True)
 class ScheduleSpec:
@@ -77,7 +81,10 @@ class ScheduleSpec:
         data |= {option_name: getattr(self.recurrence, field_name) for option_name, field_name in _TIMING.items()}
         data |= {option_name: getattr(self.misfire, field_name) for option_name, field_name in _MISFIRE.items()}
         data["overlap"] = self.overlap
-        return {option: _write(value) for option, value in data.items() if value is not None}
+        written = {option: _write(value) for option, value in data.items() if value is not None}
+        if written.get("catch_up_window") == _FORMER_WINDOW:
+            written["catch_up_window"] = float(_FORMER_WINDOW)
+        return written
 
 
 def read_schedule(given: Mapping[str, Any]) -> ScheduleSpec:
@@ -141,7 +148,15 @@ def read_stored(definition: str) -> ScheduleSpec:
     if isinstance(loaded, dict) and loaded.get("tz") is None:
         # Schedulers with different settings must agree on the run times.
         raise InvalidSchedule("tz", "The stored definition has no time zone. Edit the schedule to set one.")
-    return read_schedule(loaded)
+    return read_schedule(upgrade_stored(loaded))
+
+
+def upgrade_stored(definition: Any) -> Any:
+    """Return the JSON values of a stored definition without the default window that earlier releases wrote."""
+    window = definition.get("catch_up_window") if isinstance(definition, dict) else None
+    if isinstance(window, int) and window == _FORMER_WINDOW:
+        return {option: value for option, value in definition.items() if option != "catch_up_window"}
+    return definition
 
 
 def _pick(values: Mapping[str, Any], names: Mapping[str, str]) -> dict[str, Any]:

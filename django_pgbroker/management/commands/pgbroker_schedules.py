@@ -15,7 +15,7 @@ from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import ActionRefused
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.names import DEFAULT_TENANT
-from django_pgbroker.domain.schedules.spec import read_schedule
+from django_pgbroker.domain.schedules.spec import read_schedule, upgrade_stored
 from django_pgbroker.domain.schedules.status import ScheduleFilter, ScheduleStatus
 from django_pgbroker.management.action_command import SHOWN_ENTRIES, ActionCommand, Call
 from django_pgbroker.management.errors import ExitCode
@@ -225,7 +225,8 @@ manage.py pgbroker_schedules sync
 
     def perform_edit(self, options: Namespace, call: Call) -> None:
         found = find_schedule(options.target, tenant=options.tenant, using=options.database).overview.schedule
-        definition = merge_definition(redact_definition(found.definition), read_definition_options(options))
+        stored = redact_definition(upgrade_stored(found.definition))
+        definition = merge_definition(stored, read_definition_options(options))
         self.change_one(options, partial(call, f"#{found.pk}", definition, tenant=options.tenant))
 
     def perform_backfill(self, options: Namespace, call: Call) -> None:

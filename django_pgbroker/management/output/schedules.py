@@ -10,6 +10,7 @@ from django.core.management.base import OutputWrapper
 
 from django_pgbroker.domain.schedules.descriptions import POLICY_LABELS
 from django_pgbroker.domain.schedules.recurrence import Occurrence
+from django_pgbroker.domain.schedules.spec import upgrade_stored
 from django_pgbroker.domain.schedules.status import ScheduleStatus
 from django_pgbroker.management.output.audit import encode_entry
 from django_pgbroker.management.output.rendering import describe_due_time, write_page
@@ -86,7 +87,7 @@ def encode_schedule(overview: ScheduleOverview) -> dict[str, Any]:
         "disabled_reason": row.disabled_reason,
         "created_at": row.created_at,
         "created_by": row.created_by,
-        "definition": redact_definition(row.definition),
+        "definition": _show_definition(row.definition),
     }
 
 
@@ -141,7 +142,7 @@ def write_schedule_detail(out: OutputWrapper, detail: ScheduleDetail, history: S
         detail = replace(detail, preview=replace(detail.preview, to_come=[]))
     identity = [
         ("schedule", f"{row.name} (#{row.pk})"),
-        ("definition", json.dumps(redact_definition(row.definition), ensure_ascii=False, sort_keys=True)),
+        ("definition", json.dumps(_show_definition(row.definition), ensure_ascii=False, sort_keys=True)),
     ]
     present = partial(schedule_sections, detail)
     write_page(out, present, identity=identity, now=row.read_at, history=history, next_steps=_next_steps(detail))
@@ -165,3 +166,7 @@ def _next_steps(detail: ScheduleDetail) -> list[str]:
     if status is ScheduleStatus.LATE:
         steps.append("manage.py pgbroker_scheduler  # or start a worker without --no-maintenance")
     return steps
+
+
+def _show_definition(stored: Any) -> Any:
+    return redact_definition(upgrade_stored(stored))

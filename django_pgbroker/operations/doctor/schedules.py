@@ -11,7 +11,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, InvalidSchedule, PgbrokerError
 from django_pgbroker.domain.formatting import counted, describe_seconds
 from django_pgbroker.domain.schedules.declared import DeclaredSchedule
-from django_pgbroker.domain.schedules.spec import read_schedule
+from django_pgbroker.domain.schedules.spec import read_schedule, upgrade_stored
 from django_pgbroker.models import Schedule
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level, level_for
@@ -175,7 +175,7 @@ def _find_difference(declared: DeclaredSchedule, row: Any, owner: str) -> str | 
     if row.removed_at is not None:
         return "declared in code but marked as removed in the database"
     try:
-        stored = decrypt_definition(row.definition, declared.tenant)
+        stored = decrypt_definition(upgrade_stored(row.definition), declared.tenant)
     except PgbrokerError as error:
         return str(error)
     return None if stored == declared.spec.as_json() else "definition differs from the database"
