@@ -248,7 +248,7 @@ def test_defaults_are_written_out_so_that_a_later_release_changes_no_schedule():
     assert read_schedule(BASE).as_json() == {
         "job": "shop.report", "cron": "0 7 * * mon-fri", "tz": "Europe/Berlin", "has_seconds": False,
         "day_rule": "either", "missing": "next_valid", "repeated": "first", "jitter": 0, "misfire": "run_once",
-        "grace": 60, "catch_up_count": 10, "catch_up_window": 86400, "overlap": "allow",
+        "grace": 60, "catch_up_count": 10, "overlap": "allow",
     }  # fmt: skip
 
 
