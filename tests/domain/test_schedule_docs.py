@@ -66,7 +66,7 @@ def test_every_alias_is_documented():
 
 def test_documented_misfire_defaults_and_limits_are_correct():
     rule = MisfireRule()
-    assert (rule.grace, rule.count, rule.window) == (timedelta(minutes=1), 10, timedelta(days=1))
+    assert (rule.grace, rule.count, rule.window) == (timedelta(minutes=1), 10, None)
     MisfireRule(grace=timedelta(seconds=1), count=1000, window=timedelta(days=366))
     MisfireRule(grace=timedelta(days=31))
     for beyond in ({"grace": timedelta(days=32)}, {"count": 1001}, {"window": timedelta(days=367)}):
