@@ -230,7 +230,7 @@ class Settings:
     take_back_overdue: bool = _setting(
         True,
         "Whether to reclaim a job that is still running long after its timeout because its worker did not stop it. "
-        "If `False`, the job is only logged.",
+        "If `False`, or if it holds a concurrency limit or a sequence, the job is only logged.",
     )
     async_database_threads: int = _setting(
         5,

@@ -33,6 +33,7 @@ class Stop(NamedTuple):
 
 
 LEASE_NOT_RENEWED = Stop(StopKind.LOST, "lease could not be renewed in time")
+STALLED = Stop(StopKind.TIMED_OUT, "heartbeat timeout exceeded")
 GRACE_PERIOD_OVER = Stop(StopKind.DRAINING, "worker could not wait for the job to finish")
 
 

@@ -126,7 +126,9 @@ def _choose_options(alias: str) -> WorkerOptions:
     """Serve every queue, with a share of the connections that the server allows."""
     settings = get_settings()
     settings = replace(settings, drain_seconds=min(settings.drain_seconds, DRAIN_SECONDS))
-    options = WorkerOptions((QueueShare(ALL_QUEUES),), child_processes=1, database=alias, settings=settings)
+    options = WorkerOptions(
+        (QueueShare(ALL_QUEUES),), child_processes=1, database=alias, settings=settings, is_in_process=True
+    )
     if connections[alias].vendor != "postgresql":
         return options  # check_database() reports it.
     if pool := getattr(connections[alias], "pool", None):  # Requests need it too.

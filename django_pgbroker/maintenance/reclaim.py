@@ -22,7 +22,13 @@ from django_pgbroker.runtime.tracing import report_revoked
 from django_pgbroker.signals import job_cancelled, job_dead, job_failed, job_lost, job_retried
 from django_pgbroker.store.failures.quarantine import QuarantinedType, count_crashes
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.leases import expire_extended_leases, find_overdue_jobs, reclaim_jobs, reclaim_overdue_jobs
+from django_pgbroker.store.leases import (
+    expire_extended_leases,
+    find_limit_holders,
+    find_overdue_jobs,
+    reclaim_jobs,
+    reclaim_overdue_jobs,
+)
 from django_pgbroker.worker.handlers.debugger import is_debugging_allowed
 
 
@@ -200,8 +206,9 @@ def _report_quarantine(quarantined: QuarantinedType) -> partial[None]:
 class OverdueJobMonitor(OnDemandTask):
     """Handle jobs whose worker keeps renewing the lease long after the timeout.
 
-    They are reclaimed if ``TAKE_BACK_OVERDUE`` is set. Otherwise, each claim is logged once. With ``DEBUG`` on they are
-    left alone, because they may be paused in a debugger.
+    They are reclaimed if ``TAKE_BACK_OVERDUE`` is set, unless that would free a concurrency limit or a sequence for a
+    second handler. The other claims are logged once. With ``DEBUG`` on all are left alone, because they may be paused
+    in a debugger.
     """
 
     name = "overdue"
@@ -220,19 +227,19 @@ class OverdueJobMonitor(OnDemandTask):
             return TickResult(0)
         if self.grace.seconds_left:
             return TickResult(0, waits_for_grace=True)
-        if self._should_reclaim:
-            results = reclaim_overdue_jobs(gateway, overdue)
-            reclaimed = [job for job in overdue if job.id in results]
-            reports = [_report_overdue(job, is_reclaimed=True) for job in reclaimed]
-            callbacks = [
-                callback
-                for job in reclaimed
-                for callback in report_revoked_claim(_describe_overdue(job, results[job.id]))
-            ]
-            return TickResult(len(results), has_more=len(results) >= batch, reports=(*reports, *callbacks))
-        new = [job for job in overdue if job.lease_token not in self._logged_tokens]
-        self._logged_tokens = {job.lease_token for job in overdue}
-        return TickResult(0, reports=tuple(_report_overdue(job, is_reclaimed=False) for job in new))
+        ids = {job.id for job in overdue}
+        kept_ids = find_limit_holders(gateway, ids) if self._should_reclaim else ids
+        others = [job for job in overdue if job.id not in kept_ids]
+        results = reclaim_overdue_jobs(gateway, others) if others else {}
+        reclaimed = [job for job in overdue if job.id in results]
+        kept = [job for job in overdue if job.id in kept_ids]
+        new = [job for job in kept if job.lease_token not in self._logged_tokens]
+        self._logged_tokens = {job.lease_token for job in kept}
+        reports = [_report_overdue(job, is_reclaimed=job.id in results) for job in (*reclaimed, *new)]
+        callbacks = [
+            callback for job in reclaimed for callback in report_revoked_claim(_describe_overdue(job, results[job.id]))
+        ]
+        return TickResult(len(results), has_more=len(results) >= batch, reports=(*reports, *callbacks))
 
 
 def _report_overdue(job: OverdueJob, *, is_reclaimed: bool) -> partial[None]:

@@ -176,6 +176,11 @@ def find_overdue_jobs(gateway: Gateway | CallerGateway, batch: int, margin_secon
     return [OverdueJob._make(row) for row in gateway.fetch("find_overdue_jobs", params)]
 
 
+def find_limit_holders(gateway: Gateway, job_ids: Collection[int]) -> set[int]:
+    """Return those of these running jobs that hold a concurrency limit or a sequence."""
+    return {job_id for (job_id,) in gateway.fetch("find_limit_holders", {"ids": array_of_integers(job_ids)})}
+
+
 def reclaim_overdue_jobs(gateway: Gateway, jobs: Sequence[OverdueJob]) -> dict[int, AttemptResult]:
     """End these claims as timed out. Their fencing tokens become invalid, so the worker's results are rejected.
 

@@ -241,3 +241,17 @@ where state = {{ job.running }}
   ) is not true
 order by id
 limit %(batch)s::bigint;
+
+
+-- name: find_limit_holders
+-- purpose: find which of these running jobs hold a concurrency limit or a sequence
+-- params:  ids bigint[]
+-- returns: id, once for each such key
+-- moves:
+-- locks:   none
+-- index:   job_pkey, limit_key_pkey
+select job_id
+from (
+    {{ job_keys(%(ids)s::bigint[]) }}
+) as keys
+where job_id = any ((select job_ids {{ find_key(key_id) }})::bigint[]);

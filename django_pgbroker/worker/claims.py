@@ -1,6 +1,8 @@
 """Track a worker's in-flight jobs from their claim until their outcome is recorded."""
 
-from collections.abc import Callable, Collection, Iterable
+import time
+from collections.abc import Callable, Collection, Container, Iterable
+from dataclasses import dataclass, field
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import release
@@ -10,16 +12,32 @@ from django_pgbroker.domain.states import Outcome
 from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.pools.base import Pool, Pools
 
+#: An interrupted call needs a moment to end, which isn't worth a log message.
+_REPORT_SECONDS = 1.0
+
+
+@dataclass
+class _Withheld:
+    result: AttemptResult
+    since: float = field(default_factory=time.monotonic)
+    is_reported: bool = False
+
 
 class InFlightJobs:
     """The claims that a worker holds and renews, and the outcomes that wait for a poll cycle.
 
     Only the main thread changes this object, except that the lease keeper calls ``mark_lost``.
+
+    Recording an outcome frees the job's concurrency limits and sequence. So it is withheld, and the lease renewed,
+    while ``list_lingering`` says that the job's code still runs. Such a claim occupies no slot.
     """
 
     def __init__(self) -> None:
         self.directory = Directory({}, {})
         self._claims: dict[int, ClaimedJob] = {}
+        self.list_lingering: Callable[[], Container[int]] = frozenset
+        #: By job ID.
+        self._withheld: dict[int, _Withheld] = {}
         self._waiting: list[AttemptResult] = []
         self._in_cycle: list[AttemptResult] = []
         self._in_cycle_tokens: frozenset[int] = frozenset()
@@ -36,8 +54,17 @@ class InFlightJobs:
         self._refused: list[tuple[AttemptResult, ClaimedJob]] = []
 
     def __len__(self) -> int:
-        """Count the claims that are not being acknowledged by the current poll cycle."""
-        return len(self._claims) - len(self._in_cycle) + self._replaced_in_cycle
+        """Count the ``open_claims``."""
+        return len(self._claims) - len(self._in_cycle) + self._replaced_in_cycle - len(self._withheld)
+
+    @property
+    def withheld_ids(self) -> Collection[int]:
+        return self._withheld.keys()
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether only withheld outcomes are left, if any."""
+        return len(self._claims) == len(self._withheld) and not (self._waiting or self._recorded)
 
     @property
     def is_empty(self) -> bool:
@@ -73,8 +100,9 @@ class InFlightJobs:
 
     @property
     def open_claims(self) -> list[ClaimedJob]:
-        """The claims that are not being acknowledged by the current poll cycle. Main thread only."""
-        return [claim for claim in self._claims.values() if claim.lease_token not in self._in_cycle_tokens]
+        """The claims whose outcome is neither withheld nor in the current poll cycle. Main thread only."""
+        tokens, withheld = self._in_cycle_tokens, self._withheld
+        return [each for each in self._claims.values() if each.lease_token not in tokens and each.id not in withheld]
 
     def find(self, job_id: int) -> ClaimedJob | None:
         return self._claims.get(job_id)
@@ -108,6 +136,8 @@ class InFlightJobs:
 
     def _replace_claim(self, lost: ClaimedJob) -> None:
         self._replaced_in_cycle += lost.lease_token in self._in_cycle_tokens
+        if withheld := self._withheld.pop(lost.id, None):
+            self._waiting.append(withheld.result)
         outcomes = [result for result in self._waiting if result.job_id == lost.id]
         self._replaced_claims[lost.lease_token] = lost
         if outcomes:
@@ -131,6 +161,7 @@ class InFlightJobs:
 
     def accept(self, results: Iterable[AttemptResult]) -> None:
         """Queue outcomes for the next poll cycle. Outcomes of claims that are no longer held are refused."""
+        lingering = self.list_lingering() if self._has_held_keys else ()
         for result in results:
             claim = self._claims.get(result.job_id)
             if claim is None or claim.lease_token != result.lease_token:
@@ -144,7 +175,27 @@ class InFlightJobs:
             if self._has_interruptions:
                 # The handler's own outcome replaces an interruption that is not recorded yet.
                 self._waiting = [waiting for waiting in self._waiting if waiting.job_id != result.job_id]
-            self._waiting.append(result)
+            if claim.key_ids and result.lease_token in lingering:
+                self._withheld[result.job_id] = _Withheld(result)
+            else:
+                self._waiting.append(result)
+
+    def check_withheld(self, *, gives_up: bool = False) -> None:
+        """Queue the withheld outcomes whose code has ended, or all with ``gives_up``. Report the others once."""
+        if not self._withheld:
+            return
+        lingering = () if gives_up else self.list_lingering()
+        for job_id, withheld in list(self._withheld.items()):
+            token = withheld.result.lease_token
+            if token not in lingering or token in self._lost:
+                self._waiting.append(self._withheld.pop(job_id).result)
+            elif not withheld.is_reported and time.monotonic() - withheld.since >= _REPORT_SECONDS:
+                withheld.is_reported = True
+                message = (
+                    "The attempt is over, but its code is still running. The job keeps its concurrency limits and "
+                    "sequence until that code ends, or until you stop this worker."
+                )
+                telemetry.error("handler.holds_limit", message, about=self.identify(job_id, token), token=token)
 
     def interrupt(self, results: Collection[AttemptResult]) -> None:
         """Queue interruptions for claims that have no outcome yet."""
@@ -153,7 +204,7 @@ class InFlightJobs:
 
     def without_result(self) -> list[ClaimedJob]:
         """Return the claims that are waiting or running."""
-        finished = {result.job_id for result in self._waiting}
+        finished = {result.job_id for result in self._waiting} | self._withheld.keys()
         return [claim for claim in self._claims.values() if claim.id not in finished]
 
     def begin_cycle(self, limit: int) -> list[AttemptResult]:
@@ -206,6 +257,7 @@ class InFlightJobs:
         """Drop everything. The jobs are reclaimed when their leases expire."""
         self._claims.clear()
         self._replaced_claims.clear()
+        self._withheld.clear()
         self._waiting = []
         self._recorded = []
 

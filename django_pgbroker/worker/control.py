@@ -8,7 +8,7 @@ from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.job_logs import StackCause
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import ClaimedJob, ControlCommands
-from django_pgbroker.domain.stops import Stop, StopKind
+from django_pgbroker.domain.stops import STALLED, Stop, StopKind
 from django_pgbroker.domain.worker_status import name_throttle
 from django_pgbroker.runtime.db.listener import BREAKERS_CHANGED, read_cancel
 from django_pgbroker.worker.claims import release_matching
@@ -23,7 +23,6 @@ from django_pgbroker.worker.timeouts import TimeoutMonitor
 from django_pgbroker.worker.waking.coordinator import Coordinator
 
 _LEASE_LOST = Stop(StopKind.LOST, "lease lost")
-_STALLED = Stop(StopKind.TIMED_OUT, "heartbeat timeout exceeded")
 _DRAINING = Stop(StopKind.DRAINING, "worker stopped before the job finished")
 _RENEWAL_OVERDUE = Stop(StopKind.LOST, "lease could not be renewed")
 
@@ -168,7 +167,7 @@ class WorkerLink:
         if self._state.in_flight.is_lost(lease_token):
             return _LEASE_LOST
         if self._state.heartbeats.is_stalled(lease_token):
-            return _STALLED
+            return STALLED
         if self._keeper.is_renewal_overdue:
             return _RENEWAL_OVERDUE
         return _DRAINING if self._state.stopping.terminate.is_set() and not self._may_finish(lease_token) else None

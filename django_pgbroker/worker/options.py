@@ -67,6 +67,7 @@ class WorkerOptions:
         database: The alias of the jobs database.
         until_empty: Exit when the queues have no jobs that this worker could run, now or later.
         is_burst: With ``until_empty``, only wait for the jobs that are due.
+        is_in_process: The process, and any abandoned handler, lives on when the worker exits.
         types: Names or patterns of the job types to run. Empty means all.
         exclude_types: Names or patterns of the job types to skip.
         is_strict: Serve the queues in order instead of by weight.
@@ -100,6 +101,7 @@ class WorkerOptions:
     spare_connections: int = 0
     has_run_checks: bool = False
     is_burst: bool = False
+    is_in_process: bool = False
 
     def __post_init__(self) -> None:
         if not 1 <= self.concurrency <= MAX_SLOTS:

@@ -21,6 +21,9 @@ _MAX_BUSY_SECONDS = 0.5
 #: The longest that the main thread sleeps.
 _CHECK_SECONDS = 1.0
 
+#: How often to check whether the code of a withheld outcome has ended.
+_WITHHELD_SECONDS = 0.1
+
 #: Finished atomic jobs are counted within this time.
 _COUNT_SECONDS = 0.05
 
@@ -93,6 +96,8 @@ class Pacer:
         if self._state.in_flight.has_results:
             return self._busy_seconds
         now, check = time.monotonic(), min(_CHECK_SECONDS, self._session.options.settings.heartbeat_seconds / 4)
+        if self._state.in_flight.withheld_ids:
+            check = _WITHHELD_SECONDS
         return min(
             _COUNT_SECONDS if self._state.in_flight.has_recorded else check,
             self._dispatcher.seconds_to_stall(now),

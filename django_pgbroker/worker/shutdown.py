@@ -58,6 +58,8 @@ class Drain:
         self._pools = pools
         self._keeper = keeper
         self._seconds = session.options.settings.drain_seconds
+        self._stop_seconds = min(session.options.settings.stop_grace_seconds, self._seconds)
+        self._is_in_process = session.options.is_in_process
         self._is_celery = session.options.is_celery
         self._identify = session.directory.identify
         self._directory = session.directory
@@ -68,6 +70,8 @@ class Drain:
         #: The IDs of the running jobs that the worker waits for beyond the grace period.
         self.awaited_ids: list[int] = []
         self._has_logged_wait = False
+        #: Since when the worker has only waited for the code of withheld outcomes.
+        self._idle_since: float | None = None
         #: Whether jobs were left for their leases to expire.
         self.has_unreleased_jobs = False
 
@@ -93,6 +97,7 @@ class Drain:
             self._begin(until)
         release_waiting(self._pools, self._in_flight)
         if self._until is None:
+            self._limit_withholding(math.inf if self._is_in_process else self._seconds)
             return
         now = time.monotonic()
         ends = [self._until, until, now if self._stopping.abort.is_set() else None]
@@ -105,6 +110,7 @@ class Drain:
             self._stop_others(running)
         elif now >= self._until:
             self._interrupt_running(running, "worker stopped before the job finished")
+        self._limit_withholding(0.0 if self._is_forced else self._stop_seconds)
         if is_busy and self.is_long_over:
             self.abandon_claims("its row is locked")
 
@@ -119,14 +125,27 @@ class Drain:
         telemetry.info("worker.draining", f"Shutting down. Waiting{limit} for running jobs.", held=len(self._in_flight))
         self._keeper.request_heartbeat()
 
+    @property
+    def _is_forced(self) -> bool:
+        return self._stopping.abort.is_set() or self._keeper.has_given_up
+
+    def _limit_withholding(self, seconds: float) -> None:
+        """Wait ``seconds`` for handlers that were stopped but still hold limits. The exit then ends them."""
+        if not self._in_flight.withheld_ids or self._in_flight.without_result():
+            return
+        now = time.monotonic()
+        self._idle_since = self._idle_since or now
+        if not self._is_forced:
+            self._exit_at = max(self._exit_at, self._idle_since + seconds)
+        self._in_flight.check_withheld(gives_up=now - self._idle_since >= seconds)
+
     def _plan_exit(self, running: set[int], until: float) -> None:
-        is_forced = self._stopping.abort.is_set() or self._keeper.has_given_up
-        claims = () if is_forced else self._in_flight.without_result()
+        claims = () if self._is_forced else self._in_flight.without_result()
         awaited = [claim.id for claim in claims if claim.id in running and not self._in_flight.can_repeat(claim)]
         now = time.monotonic()
         if awaited:
             self._exit_at = math.inf
-        elif is_forced:
+        elif self._is_forced:
             self._exit_at = min(self._exit_at, max(until, now))
         elif self._exit_at == math.inf:
             # The last outcome gets a whole grace period to be recorded, for example during a failover.
@@ -141,7 +160,7 @@ class Drain:
             telemetry.info("worker.draining", message, job_ids=self.awaited_ids)
         claims = [each for each in self._in_flight.without_result() if each.id in running]
         stopped = [each for each in claims if self._in_flight.can_repeat(each) and self._stop_handler(each)]
-        self._in_flight.interrupt(self._interrupt_all(stopped, GRACE_PERIOD_OVER.reason))
+        self._in_flight.accept(self._interrupt_all(stopped, GRACE_PERIOD_OVER.reason))
 
     def _stop_handler(self, claim: ClaimedJob) -> bool:
         """Return ``False`` if the handler delivers its own outcome, or the timeout monitor does."""
@@ -151,7 +170,12 @@ class Drain:
 
     def _interrupt_running(self, running: set[int], reason: str) -> None:
         claims = self._leave_out_unstarted(self._in_flight.without_result(), running)
-        self._in_flight.interrupt(self._interrupt_all(claims, reason))
+        # A limit must not be freed while its handler runs. Celery's worker stops its own tasks.
+        holders = [] if self._is_celery else [each for each in claims if each.key_ids and each.id in running]
+        stopped = {each.id for each in holders if self._stop_handler(each)}
+        results = self._interrupt_all(claims, reason)
+        self._in_flight.accept([each for each in results if each.job_id in stopped])
+        self._in_flight.interrupt([each for each in results if each.job_id not in stopped])
 
     def _interrupt_all(self, running: list[ClaimedJob], reason: str) -> list[AttemptResult]:
         for claim in running:

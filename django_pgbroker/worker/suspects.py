@@ -156,7 +156,8 @@ class Suspects:
         """Stop tracking the jobs that have finished. Return whether the worker can now claim more suspects."""
         if not (self._held or self._long_jobs):
             return False
-        tokens = {claim.lease_token for claim in self._in_flight.claims}
+        withheld = self._in_flight.withheld_ids
+        tokens = {claim.lease_token for claim in self._in_flight.claims if claim.id not in withheld}
         before = (len(self._held), bool(self._long_jobs))
         self._held = {token: pool for token, pool in self._held.items() if token in tokens}
         self._long_jobs = [claim for claim in self._long_jobs if claim.lease_token in tokens]

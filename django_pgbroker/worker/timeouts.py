@@ -10,7 +10,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.job_logs import StackCause
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
-from django_pgbroker.domain.stops import Stop, StopKind
+from django_pgbroker.domain.stops import STALLED, Stop, StopKind
 from django_pgbroker.runtime.clocks import DatabaseClock
 from django_pgbroker.worker.handlers.link import StopRequests
 from django_pgbroker.worker.pools.base import Pools, Running
@@ -131,6 +131,8 @@ class TimeoutMonitor(threading.Thread):
         limit = math.inf if claim.timeout_seconds is None else claim.timeout_seconds
         if now - begun_at - self._paused_seconds.get(claim.lease_token, 0.0) >= limit:
             return Stop(StopKind.TIMED_OUT, f"timeout of {limit:,}s exceeded")
+        if claim.key_ids and self._is_stalled(claim.lease_token):
+            return STALLED
         if claim.deadline_at is not None:
             left = self._clock.seconds_until(claim.deadline_at)
             if left is not None and left <= 0:

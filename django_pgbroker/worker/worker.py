@@ -193,6 +193,7 @@ class Worker:
         self._pools = pools = make_pools(
             session, state, link, executor, self._may_begin, starts=starts, make_process_pool=self._make_process_pool
         )
+        state.in_flight.list_lingering = pools.lingering_tokens
         self._dispatcher = Dispatcher(session, pools, state.in_flight)
         self._pacer = Pacer(session, state, self._dispatcher)
         self._suspects = Suspects(session, state, pools)
@@ -308,6 +309,7 @@ class Worker:
             results, wakes = self._pacer.wait(
                 has_claims=bool(self._found), may_claim=self._may_claim(), deadlines=deadlines
             )
+        self._state.in_flight.check_withheld()
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         self._controller.apply_commands()
         for wake in wakes:
@@ -488,7 +490,7 @@ class Worker:
         self._wake_queues(session, {name for each in report.found for name in each.woken_queues})
 
     def _update_groups(self, session: Session) -> None:
-        is_idle = self._state.in_flight.is_empty and not self._found
+        is_idle = self._state.in_flight.is_idle and not self._found
         self._wake_queues(session, self._run_groups.update(session.gateway, is_idle=is_idle))
 
     def _wake_queues(self, session: Session, queues: Iterable[str], skip: Container[QueuePoller] = ()) -> None:
@@ -548,7 +550,8 @@ class Worker:
             return
         if self._recycler.is_exhausted:
             release_waiting(self._pools, self._state.in_flight)
-        if self._recycler.check(self._pools.hung_count, is_idle=self._state.in_flight.is_empty and not self._found):
+        hung_count = 0 if self.options.is_in_process else self._pools.hung_count  # A new worker would free no thread.
+        if self._recycler.check(hung_count, is_idle=self._state.in_flight.is_idle and not self._found):
             self.stopping.request_finish()
 
     def _recover(self, session: Session, error: Exception) -> None:

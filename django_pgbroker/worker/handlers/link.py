@@ -95,10 +95,13 @@ class HandlerHeartbeats:
         return watch is not None and self._clock() - watch.heartbeat_at > watch.timeout_seconds
 
     def leave_out_stalled(self, claims: list[ClaimedJob]) -> list[ClaimedJob]:
-        """Return the claims to renew. The lease of a stalled handler is left to expire, which is logged once."""
+        """Return the claims to renew. The lease of a stalled handler is left to expire, which is logged once.
+
+        That would free its concurrency limits and sequence, so the timeout monitor stops such a handler instead.
+        """
         if not self._watched:
             return claims
-        stalled = {claim.lease_token for claim in claims if self.is_stalled(claim.lease_token)}
+        stalled = {claim.lease_token for claim in claims if not claim.key_ids and self.is_stalled(claim.lease_token)}
         for token in stalled - self._logged:
             self._log(token)
         return [claim for claim in claims if claim.lease_token not in stalled]

@@ -193,6 +193,10 @@ class AsyncioPool:
     def running_ids(self) -> set[int]:
         return {entry.claim.id for entry in self._running.copy().values()}
 
+    def lingering_tokens(self) -> set[int]:
+        tasks = {token for token, entry in self._hung.copy().items() if not (entry.task and entry.task.done())}
+        return tasks | self._threads.calling_tokens()
+
     def read_stacks(self, lease_tokens: Collection[int]) -> dict[int, str]:
         threads = {token: self._threads.find_thread_ids(token) for token in lease_tokens if token in self._running}
         return format_stacks(threads, {each.loop: each.thread_id for each in self._loops})

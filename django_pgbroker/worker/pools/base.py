@@ -60,6 +60,9 @@ class Pool(Protocol):
 
     def running_ids(self) -> set[int]: ...
 
+    def lingering_tokens(self) -> set[int]:
+        """Return the fencing tokens of the jobs whose code is still running, although they may have an outcome."""
+
     def read_stacks(self, lease_tokens: Collection[int]) -> dict[int, str]:
         """Return the formatted stacks of the handlers that are running here. One thread at a time can call this."""
 
@@ -104,6 +107,9 @@ class Pools:
 
     def running_ids(self) -> set[int]:
         return set().union(*(pool.running_ids() for pool in self))
+
+    def lingering_tokens(self) -> set[int]:
+        return set().union(*(pool.lingering_tokens() for pool in self))
 
     def read_stacks(self, lease_tokens: Collection[int]) -> dict[int, str]:
         return {token: stack for pool in self for token, stack in pool.read_stacks(lease_tokens).items()}

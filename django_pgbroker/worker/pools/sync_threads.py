@@ -174,6 +174,8 @@ class SyncThreads:
         ]
         self._pinned: dict[int, _SyncThread] = {}
         self._callers: set[int] = set()
+        #: The calls of finished jobs that are still running.
+        self._stopped_calls: set[_Call] = set()
         #: Jobs that have just finished, until the loop has delivered the cancellations that they requested.
         #: The value says whether the worker stopped the job.
         self._leaving: dict[int, bool] = {}
@@ -228,6 +230,8 @@ class SyncThreads:
             self._stop(thread, call)
 
     def _stop(self, thread: _SyncThread, call: _Call) -> None:
+        self._stopped_calls.add(call)
+        call.add_done_callback(lambda _: self._stopped_calls.discard(call))
         thread.stop(call)
         # A call that started after the worker's cancel request gets its own, because a query can hold the interrupt
         # back. A second request, or one after the interrupt, could cancel a query that cleans up.
@@ -238,6 +242,11 @@ class SyncThreads:
     def _find_calls(self, token: int) -> list[tuple[_SyncThread, _Call]]:
         threads = (*self._sensitive_threads, *self._other_threads)
         return [(thread, call) for thread in threads if (call := thread.call) and call.token == token]
+
+    def calling_tokens(self) -> set[int]:
+        """Return the fencing tokens of the jobs that have a call in a thread, even in one that was replaced."""
+        calls = [thread.call for thread in (*self._sensitive_threads, *self._other_threads)]
+        return {call.token for call in (*calls, *self._stopped_calls.copy()) if call}
 
     def find_thread_ids(self, token: int) -> list[int | None]:
         return [call.region.thread_id for _, call in self._find_calls(token)]

@@ -30,6 +30,8 @@ class _Slot:
         self.region = Interruptible()
         #: Whether this slot was abandoned and replaced.
         self.is_abandoned = False
+        #: The fencing tokens of its abandoned jobs. A chunk has several.
+        self.abandoned_tokens: list[int] = []
 
 
 class _Chunk(list[ClaimedJob]):
@@ -70,7 +72,7 @@ class ThreadPool:
         self._sizing = threading.Lock()
         #: This many threads must exit. The first to become idle do.
         self._surplus = 0
-        self._abandoned: list[threading.Thread] = []
+        self._abandoned: dict[threading.Thread, _Slot] = {}
         self._statements = StatementCanceller()
 
     def _make_thread(self, number: int) -> threading.Thread:
@@ -134,8 +136,15 @@ class ThreadPool:
 
     @property
     def hung_count(self) -> int:
-        self._abandoned = [thread for thread in self._abandoned if thread.is_alive()]
-        return len(self._abandoned)
+        return len(self._list_hung())
+
+    def lingering_tokens(self) -> set[int]:
+        return {token for slot in self._list_hung() for token in slot.abandoned_tokens}
+
+    def _list_hung(self) -> list[_Slot]:
+        for thread in [each for each in self._abandoned.copy() if not each.is_alive()]:
+            self._abandoned.pop(thread, None)
+        return list(self._abandoned.values())
 
     def running(self) -> list[Running]:
         return [Running(claim, begun_at) for claim, begun_at, _ in self._running.copy().values()]
@@ -166,11 +175,12 @@ class ThreadPool:
         if (entry := self._running.pop(lease_token, None)) is None:
             return False
         slot = entry[2]
+        slot.abandoned_tokens.append(lease_token)
         if slot.is_abandoned:
             return True
         slot.is_abandoned = True
         number = slot.number
-        self._abandoned.append(self._threads[number])
+        self._abandoned[self._threads[number]] = slot
         self._threads[number] = self._make_thread(number)
         self._threads[number].start()
         return True

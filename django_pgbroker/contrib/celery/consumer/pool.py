@@ -147,6 +147,9 @@ class CeleryPool:
     def running_ids(self) -> set[int]:
         return {running.claim.id for running in self.running()}
 
+    def lingering_tokens(self) -> set[int]:
+        return set() if self._has_worker_exited else self._delivered.copy()
+
     def read_stacks(self, lease_tokens: Collection[int]) -> dict[int, str]:
         return dict.fromkeys(lease_tokens, "The stack of a task in Celery's worker isn't available.")
 

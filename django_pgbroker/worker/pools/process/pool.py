@@ -149,6 +149,9 @@ class ProcessPool:
     def running_ids(self) -> set[int]:
         return {running.claim.id for running in self.running()}
 
+    def lingering_tokens(self) -> set[int]:
+        return {child.killed_for for child in list(self._children) if child.killed_for is not None}
+
     def read_stacks(self, lease_tokens: Collection[int]) -> dict[int, str]:
         readers = {token: child.stack_reader for token in lease_tokens if (child := self._find_runner(token))}
         # By now a child may be running the next job.
