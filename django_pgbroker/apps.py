@@ -75,7 +75,6 @@ class PgbrokerConfig(AppConfig):
         register(checks.check_job_modules)
         register(checks.check_fixture_commands)
         register(checks.check_credentials, Tags.security, deploy=True)
-        register(checks.check_retry_defaults, deploy=True)
         register(checks.check_inline, deploy=True)
         pre_migrate.connect(_reconcile_schema, sender=self)
         pre_migrate.connect(_announce_removal, sender=self)

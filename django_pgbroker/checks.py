@@ -20,7 +20,6 @@ from django.db import connections, router
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, EncryptionKeyUnavailable, PgbrokerError
 from django_pgbroker.domain.failures.retry_by_error import walk_error_policies
-from django_pgbroker.domain.names import is_built_in
 from django_pgbroker.domain.options import NO_OPTIONS
 from django_pgbroker.domain.pooler_options import find_session_options
 from django_pgbroker.domain.sensitive import is_credential_parameter
@@ -132,26 +131,6 @@ def check_fixture_commands(app_configs: Sequence[AppConfig] | None, **_: Any) ->
 def check_credentials(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
     """Warn about arguments that look like credentials and are stored in plain text."""
     return _find_credentials(CheckWarning, "django_pgbroker.W020")
-
-
-@registry.without_loading()
-def check_retry_defaults(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
-    """Mention the short default retries. Not a warning, so that ``--fail-level WARNING`` passes."""
-    given = getattr(django_settings, "PGBROKER", {})
-    if "DEFAULT_RETRY" in given or "DEFAULT_MAX_ATTEMPTS" in given:
-        return []
-    retried = [each for each in registry.all() if not (is_built_in(each.name) or each.no_retry_reason)]
-    if not any(each.retry_policy is get_settings().default_retry and each.max_attempts != 1 for each in retried):
-        return []
-    return [
-        Info(
-            "With the default retry settings, a failing job uses all its attempts within about three seconds, so a "
-            "short outage turns jobs into dead letters.",
-            hint="To retry for about a day, set PGBROKER['DEFAULT_RETRY'] to Exponential(cap_seconds=3600) and "
-            "PGBROKER['DEFAULT_MAX_ATTEMPTS'] to 60. Setting either one removes this message.",
-            id="django_pgbroker.I001",
-        )
-    ]
 
 
 def check_inline(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:

@@ -32,6 +32,7 @@ __all__ = [
     "current_database",
     "describe_settings",
     "get_settings",
+    "is_set",
     "read_settings",
     "selected_database",
 ]
@@ -41,6 +42,11 @@ __all__ = [
 def get_settings() -> Settings:
     """Return the settings, or raise ``ConfigurationError``. They are cached until a test overrides them."""
     return read_settings(getattr(django_settings, "PGBROKER", {}), django_settings.DATABASES)
+
+
+def is_set(key: str) -> bool:
+    """Return whether the project has given a value for a key of ``PGBROKER``, even if it is the default."""
+    return key in getattr(django_settings, "PGBROKER", {})
 
 
 #: The database that the current admin request shows.

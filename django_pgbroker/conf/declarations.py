@@ -7,8 +7,9 @@ from functools import cached_property
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
-from django_pgbroker.domain.failures.backoff import Exponential, RetryPolicy
+from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.failures.classification import ErrorName, ErrorRules, read_error_rules
+from django_pgbroker.domain.failures.defaults import DEFAULT_ATTEMPTS, DEFAULT_POLICY
 from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT, TenantSettings
 from django_pgbroker.domain.names import OUTBOX_QUEUE, find_route
 from django_pgbroker.domain.queue_settings import MAX_AGEING_SECONDS, QueueSettings, id_range_of
@@ -147,10 +148,13 @@ class Settings:
         {"user": 50, "normal": 0, "backfill": -50}, "A dict that maps names to priorities. Replaces the default names."
     )
     default_max_attempts: int = _setting(
-        3, "The number of attempts before a failing job becomes a dead letter.", 1, MAX_ATTEMPTS
-    )
+        DEFAULT_ATTEMPTS,
+        "The number of attempts before a failing job becomes a dead letter. Unless you set it, the third timeout or "
+        "crash is final.",
+        1, MAX_ATTEMPTS,
+    )  # fmt: skip
     default_retry: RetryPolicy = _setting(  # noqa: RUF009
-        Exponential(),
+        DEFAULT_POLICY,
         "The retry policy, or retry function, for job types that do not specify one. It sets the delay between "
         "attempts, and `DEFAULT_MAX_ATTEMPTS` sets their number.",
     )

@@ -5,6 +5,9 @@ from typing import Any
 #: The retry policy that the job was enqueued with.
 RETRY_HEADER = "pgbroker.retry"
 
+#: How often the job has timed out since it was enqueued or redriven. The statement ``acknowledge_jobs`` writes it.
+TIMEOUTS_HEADER = "pgbroker.timeouts"
+
 #: The schedule occurrence that created the job.
 SCHEDULE_HEADER = "pgbroker.schedule"
 
@@ -51,6 +54,7 @@ INTERNAL_HEADERS = frozenset(
         SEQUENCE_HEADER,
         STRICT_HEADER,
         TASK_HEADER,
+        TIMEOUTS_HEADER,
         UPCAST_HEADER,
     }
 )

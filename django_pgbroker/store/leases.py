@@ -19,6 +19,7 @@ from django_pgbroker.registry import choose_retry_policy, registry
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.arrays import array_of_booleans, array_of_integers
 from django_pgbroker.store.failures.quarantine import divert_quarantined
+from django_pgbroker.store.failures.timeout_limit import limit_timeouts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 _RENEWAL_STATUSES = RenewalReport._fields
@@ -152,7 +153,7 @@ def _decide_loss(job: ExpiredLease, spread_seconds: float, quarantine_after: int
     policy = choose_retry_policy(job_type, job.headers)
     seconds = wait_after(policy, job.attempt, random.random).seconds
     seconds += spread_seconds * random.random()  # noqa: S311 - no secret
-    return forbid_retry(decide_after_loss(job, seconds, quarantine_after), job_type)
+    return limit_timeouts(forbid_retry(decide_after_loss(job, seconds, quarantine_after), job_type), job, job_type)
 
 
 def find_claims_of_worker(gateway: Gateway, worker_id: int, registration: str | None = None) -> set[tuple[int, int]]:
@@ -194,4 +195,5 @@ def reclaim_overdue_jobs(gateway: Gateway, jobs: Sequence[OverdueJob]) -> dict[i
 
 def _decide_overdue(job: OverdueJob) -> AttemptResult:
     job_type = registry.find(job.job_type)
-    return forbid_retry(decide_overdue(job, choose_retry_policy(job_type, job.headers)), job_type)
+    result = forbid_retry(decide_overdue(job, choose_retry_policy(job_type, job.headers)), job_type)
+    return limit_timeouts(result, job, job_type)

@@ -220,7 +220,7 @@ cross join lateral (
 -- purpose: find jobs that are running long after their timeout, although their lease is still renewed
 -- params:  batch bigint, margin float8 (seconds beyond the timeout)
 -- returns: id, lease_token, attempt, max_attempts, worker_id, queue name, job type name, seconds beyond the timeout,
---          headers (JSON), tenant name, correlation_id
+--          headers (JSON), tenant name, correlation_id, deaths
 -- moves:
 -- locks:   none
 -- index:   job_running
@@ -231,7 +231,8 @@ select id, lease_token, attempt, max_attempts, worker_id,
     extract(epoch from pgbroker.clock() - started_at)::float8 - timeout_seconds,
     (select headers::text from pgbroker.job_payload where job_payload.job_id = job.id),
     (select name from pgbroker.tenant where tenant.id = job.tenant_id),
-    (select correlation_id from pgbroker.job_payload where job_payload.job_id = job.id)
+    (select correlation_id from pgbroker.job_payload where job_payload.job_id = job.id),
+    deaths
 from pgbroker.job
 where state = {{ job.running }}
   and started_at < pgbroker.clock() - (timeout_seconds + %(margin)s::float8) * interval '1 second'

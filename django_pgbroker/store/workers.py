@@ -9,6 +9,9 @@ from django_pgbroker.domain.records import ControlCommands, Suspensions
 from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
+#: How long ``--until-empty`` waits for a retry. This covers five of the default attempts.
+_AWAITED_RETRY_SECONDS = 30.0
+
 
 def register_worker(
     gateway: Gateway,
@@ -147,7 +150,9 @@ def has_unfinished_work(
         "job_type_ids": array_of_integers(versions),
         "versions": array_of_integers(versions.values()),
     }
-    return bool(gateway.fetch_one("find_due_work" if only_due else "find_unfinished_work", params)[0])
+    if only_due:
+        return bool(gateway.fetch_one("find_due_work", params)[0])
+    return bool(gateway.fetch_one("find_unfinished_work", {**params, "retry_seconds": _AWAITED_RETRY_SECONDS})[0])
 
 
 @dataclass(frozen=True)

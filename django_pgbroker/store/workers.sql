@@ -204,14 +204,23 @@ from (
 ) as pending;
 
 
+-- fragment: is_distant_retry
+-- Whether the row $1 has failed, and its next attempt is more than retry_seconds away.
+(
+    $1.state = {{ job.scheduled }} and $1.attempt > 0
+    and $1.available_at > (select pgbroker.clock() + %(retry_seconds)s::float8 * interval '1 second')
+)
+
+
 -- name: find_unfinished_work
 -- purpose: check whether a queue has jobs that this worker could run now or later, for --until-empty; the pending jobs
 --          of a paused queue don't count
--- params:  queue_id bigint, job_type_ids bigint[], versions bigint[]
+-- params:  queue_id bigint, job_type_ids bigint[], versions bigint[], retry_seconds float8
 -- returns: one boolean
 -- moves:
 -- locks:   none
 -- index:   job_claim
+-- Neither a distant retry nor a blocked job counts, so the jobs behind them in a sequence don't either.
 select
     exists (
         select from pgbroker.job
@@ -222,12 +231,18 @@ select
     or exists (
         select from pgbroker.job
         where queue_id = %(queue_id)s::bigint and state = {{ job.scheduled }} and job_type_id = any (%(job_type_ids)s::bigint[])
+          and not {{ is_distant_retry(job) }}
           and {{ is_known_version({{ payload_version }}) }}
     )
     or exists (
         select from pgbroker.job
         where queue_id = %(queue_id)s::bigint and state = {{ job.parked }} and job_type_id = any (%(job_type_ids)s::bigint[])
           and parked_on > 0
+          and case when parked_reason = {{ parked.sequence }} then (
+              select head.state = {{ job.blocked }} or {{ is_distant_retry(head) }}
+              from pgbroker.job as head
+              where head.id = {{ sequence_head(job.sequence_id, 0) }}
+          ) end is not true
           and (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bigint)
     )
     or exists (

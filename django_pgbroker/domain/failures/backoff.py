@@ -32,7 +32,7 @@ class RetryPolicy(Protocol):
 
 @dataclass(frozen=True)
 class Exponential:
-    """Retry with exponential backoff. This is the default retry policy.
+    """Retry with exponential backoff.
 
     The maximum delay after attempt `n` is `min(cap_seconds, base_seconds * factor ** (n - 1))`.
 

@@ -50,15 +50,16 @@ def forbid_retry(result: AttemptResult, job_type: RetryOptions | None) -> Attemp
     if job_type is None or result.next_state.is_finished or result.outcome is Outcome.RELEASED:
         return result
     if result.outcome is Outcome.TIMED_OUT and not job_type.retry_on_timeout:
-        return _make_dead(result, _TIMEOUT_IS_FINAL)
+        return make_dead(result, _TIMEOUT_IS_FINAL)
     if result.next_state is JobState.PARKED and result.error and not job_type.can_be_quarantined:
-        return _make_dead(result._replace(reason=result.error.message), _TOO_MANY_CRASHES)
+        return make_dead(result._replace(reason=result.error.message), _TOO_MANY_CRASHES)
     if result.outcome is Outcome.FAILED and job_type.no_retry_reason:
-        return _make_dead(result, f"; not retried: {job_type.no_retry_reason}")
-    return _make_dead(result, _AT_MOST_ONCE) if job_type.at_most_once else result
+        return make_dead(result, f"; not retried: {job_type.no_retry_reason}")
+    return make_dead(result, _AT_MOST_ONCE) if job_type.at_most_once else result
 
 
-def _make_dead(result: AttemptResult, explanation: str) -> AttemptResult:
+def make_dead(result: AttemptResult, explanation: str) -> AttemptResult:
+    """Return ``result`` as a dead letter, with ``explanation`` at the end of its reason."""
     cause = sanitise_text(result.reason or "", REASON_LIMIT - len(explanation))
     return result._replace(next_state=JobState.DEAD, delay_seconds=0.0, reason=(cause + explanation).removeprefix("; "))
 

@@ -18,6 +18,7 @@ from django_pgbroker.domain.failures.classification import (
     name_class,
     read_error_name,
 )
+from django_pgbroker.domain.failures.defaults import DEFAULT_POLICY
 
 #: Starts the reason of a failure whose retry policy could not be evaluated.
 POLICY_FAILED = "retry policy failed"
@@ -34,7 +35,8 @@ class ByError:
 
     Attributes:
         policies: A dict that maps exception classes, or their dotted paths, to retry policies or functions.
-        default: The policy for all other exceptions, timeouts and lost workers.
+        default: The policy for all other exceptions, timeouts and lost workers. Its default is the same as that of
+            `DEFAULT_RETRY`.
 
     Raises:
         ConfigurationError: An exception class or a policy is invalid.
@@ -49,7 +51,7 @@ class ByError:
     """
 
     policies: Mapping[ErrorName, Any]
-    default: RetryPolicy = field(default_factory=Exponential)
+    default: RetryPolicy = DEFAULT_POLICY
 
     def __post_init__(self) -> None:
         if not isinstance(self.policies, Mapping) or not 1 <= len(self.policies) <= MAX_NAMES:

@@ -130,7 +130,8 @@ class Command(PrintableCommand):
         parser.add_argument(
             "--until-empty",
             action="store_true",
-            help="Exit when this worker's queues have no pending, scheduled or running jobs of the types it handles.",
+            help="Exit when this worker's queues have no pending, scheduled or running jobs of the types it handles. "
+            "It doesn't wait for a retry that is more than 30 seconds away.",
         )
         parser.add_argument(
             "--burst",

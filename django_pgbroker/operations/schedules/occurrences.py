@@ -19,6 +19,8 @@ from django_pgbroker.domain.errors import (
     JobNotFound,
     PgbrokerError,
 )
+from django_pgbroker.domain.failures.backoff import RetryPolicy
+from django_pgbroker.domain.failures.defaults import DEFAULT_POLICY, cap_default_policy
 from django_pgbroker.domain.internal_headers import SCHEDULE_HEADER
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.options import JobOptions
@@ -268,6 +270,20 @@ def _start_of(schedule: DueSchedule, spec: ScheduleSpec, planned: PlannedOccurre
     return planned.scheduled_for + spec.recurrence.delay_of(planned.scheduled_for, key)
 
 
+def _choose_retry(plan: JobPlan, spec: ScheduleSpec, planned: PlannedOccurrence) -> RetryPolicy | None:
+    """Cap the default delays at the schedule's interval if a run that waits for a retry holds up the next ones.
+
+    Otherwise a job that should run every minute would stay idle for up to half an hour after an outage.
+    """
+    if spec.overlap not in (Overlap.SKIP, Overlap.QUEUE_BEHIND):
+        return None
+    following = spec.recurrence.next_after(planned.scheduled_for)
+    if following is None or registry.get(plan.job).retry_policy is not DEFAULT_POLICY:
+        return None
+    capped = cap_default_policy(following.timestamp() - planned.scheduled_for.timestamp())
+    return None if capped == DEFAULT_POLICY else capped
+
+
 def _prepare_single(
     alias: str, schedule: DueSchedule, spec: ScheduleSpec, planned: PlannedOccurrence, after: tuple[Dependency, ...]
 ) -> NewJob:
@@ -276,6 +292,7 @@ def _prepare_single(
         "run_at": _start_of(schedule, spec, planned),
         "key": name_occurrence(schedule.id, planned.scheduled_for),
         "depends_on": after or None,
+        "retry": _choose_retry(spec.target, spec, planned),
     }
     headers = _occurrence_headers(schedule, planned, spec.overlap)
     job = _trace_run(_prepare(alias, spec.target, schedule, headers, overrides), schedule, spec, planned)
@@ -346,6 +363,7 @@ def _store_group(
                 "group": group,
                 "name": member.name,
                 "depends_on": member_dependencies or after or None,
+                "retry": _choose_retry(member.job, spec, planned),
             }
             jobs.append(_prepare(gateway.alias, member.job, schedule, headers, overrides))
         first = next(position for position, member in enumerate(template.jobs) if not member.depends_on)

@@ -39,6 +39,7 @@ from django_pgbroker.runtime.hidden_arguments import find_secrets, watch_text
 from django_pgbroker.runtime.redaction import redact_log_records, redacting
 from django_pgbroker.runtime.running_job import enter_job
 from django_pgbroker.runtime.tracing import find_job_tracer
+from django_pgbroker.store.failures.timeout_limit import limit_timeouts
 from django_pgbroker.tenancy import Scoped, scope_of_chunk
 from django_pgbroker.worker.handlers import log_capture
 from django_pgbroker.worker.handlers.arguments import load_watched
@@ -414,7 +415,7 @@ class Executor:
                 result = result._replace(error=record_error(broken))
         # A timeout or an interruption is not a request to retry, whichever exception it caused.
         if not may_repeat or result.outcome in (Outcome.TIMED_OUT, Outcome.INTERRUPTED):
-            result = forbid_retry(result, job_type)
+            result = limit_timeouts(forbid_retry(result, job_type), claim, job_type)
         self._log(claim, result, error)
         return result
 
@@ -467,7 +468,7 @@ class Executor:
         abandoned = stop._replace(reason=f"{stop.reason}; handler did not stop and was abandoned")
         policy = choose_retry_policy(job_type, claim.headers)
         result = decide_after_stop(claim, abandoned, run_microseconds, policy, job_type=job_type.name)
-        result = forbid_retry(result, job_type)
+        result = limit_timeouts(forbid_retry(result, job_type), claim, job_type)
         self._log(claim, result)
         if self._tracer:
             self._tracer.end_unfinished(claim, self._directory.identify, result, is_muted=self._has_muted_error(result))

@@ -21,6 +21,7 @@ from django_pgbroker.registry import choose_retry_policy
 from django_pgbroker.runtime.db.alias_users import identify_type
 from django_pgbroker.runtime.declarations import deaths_before_quarantine
 from django_pgbroker.runtime.tracing import find_tracer
+from django_pgbroker.store.failures.timeout_limit import limit_timeouts
 from django_pgbroker.worker.handlers.events import log_outcome
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink
 from django_pgbroker.worker.handlers.log_capture import AddLine
@@ -433,7 +434,7 @@ class ProcessPool:
             job_type=job_type.name,
             quarantine_after=None if job_type.at_most_once else deaths_before_quarantine(job_type.name),
         )
-        result = forbid_retry(result, job_type)
+        result = limit_timeouts(forbid_retry(result, job_type), claim, job_type)
         is_muted = result.error is not None and result.error.fingerprint in self._list_muted()
         if tracer := find_tracer():
             tracer.end_unfinished(claim, self._directory.identify, result, is_muted=is_muted)
