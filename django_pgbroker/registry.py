@@ -15,7 +15,7 @@ from django.apps import apps
 from django.conf import settings
 from django.utils.timezone import get_current_timezone
 
-from django_pgbroker.conf import get_settings, is_set
+from django_pgbroker.conf import get_settings, is_configured
 from django_pgbroker.domain.arguments import (
     ANY_ARGUMENTS,
     CONTEXT_ARGUMENT,
@@ -92,7 +92,7 @@ class _RetryPolicyField:
         if is_built_in(job_type.name):
             return Exponential()
         # Celery's own retries are attempts too, and would select one of the longest default delays after a crash.
-        if job_type.is_celery_task and not is_set("DEFAULT_RETRY"):
+        if job_type.is_celery_task and not is_configured("DEFAULT_RETRY"):
             return Exponential()
         return get_settings().default_retry
 

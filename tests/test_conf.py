@@ -21,7 +21,7 @@ def test_defaults_match_documentation():
     defaults = read()
 
     assert defaults == Settings()
-    assert (defaults.default_queue, defaults.default_max_attempts, defaults.default_priority) == ("default", 3, 0)
+    assert (defaults.default_queue, defaults.default_max_attempts, defaults.default_priority) == ("default", 10, 0)
     assert (defaults.default_timeout_seconds, defaults.drain_seconds) == (300, 30)
     assert (defaults.poll_min_seconds, defaults.poll_max_seconds) == (0.01, 5)
     assert (defaults.lease_seconds, defaults.heartbeat_seconds) == (50, 10)
@@ -136,4 +136,4 @@ def test_settings_are_cached_until_overridden():
 
     with override_settings(PGBROKER={"DEFAULT_MAX_ATTEMPTS": 9}):
         assert get_settings().default_max_attempts == 9
-    assert get_settings().default_max_attempts == 3
+    assert get_settings().default_max_attempts == 10

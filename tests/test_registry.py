@@ -2,8 +2,9 @@
 
 import pytest
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, DuplicateJobType, InvalidArguments, UnknownJobType
-from django_pgbroker.domain.failures.backoff import Constant, Exponential
+from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.registry import JobType, Registry
 from tests.messages import mentioning
 
@@ -92,8 +93,8 @@ def test_invalid_job_type_is_rejected(options):
         JobType(handler=send, **options)
 
 
-def test_default_retry_policy_is_exponential():
-    assert JobType("a", send).retry_policy == Exponential()
+def test_default_retry_policy_is_that_of_the_settings():
+    assert JobType("a", send).retry_policy == get_settings().default_retry
     assert JobType("a", send, retry_policy=Constant(5)).retry_policy == Constant(5)
 
 

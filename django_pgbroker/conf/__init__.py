@@ -32,7 +32,7 @@ __all__ = [
     "current_database",
     "describe_settings",
     "get_settings",
-    "is_set",
+    "is_configured",
     "read_settings",
     "selected_database",
 ]
@@ -44,7 +44,7 @@ def get_settings() -> Settings:
     return read_settings(getattr(django_settings, "PGBROKER", {}), django_settings.DATABASES)
 
 
-def is_set(key: str) -> bool:
+def is_configured(key: str) -> bool:
     """Return whether the project has given a value for a key of ``PGBROKER``, even if it is the default."""
     return key in getattr(django_settings, "PGBROKER", {})
 

@@ -20,7 +20,7 @@ def configure(settings, monkeypatch):
     """Select the backend. Call the fixture to set job options for all tasks."""
 
     def configure(**options):
-        job_options = {"*": {"retry": Constant(0), **options}}
+        job_options = {"*": {"retry": Constant(0), "max_attempts": 3, **options}}
         settings.TASKS = {
             "default": {"BACKEND": BROKER, "QUEUES": ["default", "mail"], "OPTIONS": {"JOB_OPTIONS": job_options}},
             "second": {"BACKEND": BROKER, "QUEUES": []},

@@ -1,7 +1,6 @@
 """Every command works, or says what it needs, in a project that lacks an optional part."""
 
 import json
-import re
 
 import pytest
 
@@ -67,17 +66,3 @@ def test_with_a_task_module_that_cannot_be_imported(billing):
     assert results["pgbroker_schedules sync"][0] == 1
     assert results["pgbroker_status"][0] == results["pgbroker_types list"][0] == 0
     assert "billing.tasks" in results["pgbroker_types list"][1]
-
-
-@pytest.mark.parametrize("has_django_task", [False, True], ids=["celery", "django"])
-def test_retry_advice_is_only_for_tasks_that_use_our_retries(billing, has_django_task):
-    if has_django_task:
-        pytest.importorskip("django.tasks")
-        billing.write("billing/tasks.py", "from django.tasks import task\n@task\ndef send(): ...")
-        billing.install(settings="TASKS = {'default': {'BACKEND': 'django_pgbroker.backend.PgBrokerBackend'}}")
-    else:
-        billing.install(settings="PGBROKER = {'CELERY_BEAT': True}")
-
-    ids = re.findall(r"\(django_pgbroker\.(\w+)\)", billing.manage("check", "--deploy"))
-
-    assert ids == (["I001"] if has_django_task else [])

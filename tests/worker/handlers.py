@@ -46,13 +46,13 @@ def gate() -> Iterator[Gate]:
 
 @pytest.fixture
 def declare() -> Iterator[Callable[..., Callable[[Callable[..., Any]], DeclaredJob[..., Any]]]]:
-    """A decorator that registers a handler as ``tests.<name>`` for one test, with no delay between retries."""
+    """A decorator that registers a handler as ``tests.<name>`` for one test, with three attempts and no delays."""
     names: list[str] = []
 
     def declare(name: str | None = None, **options: Any) -> Callable[[Callable[..., Any]], DeclaredJob[..., Any]]:
         def register(handler: Callable[..., Any]) -> DeclaredJob[..., Any]:
             names.append(name or f"tests.{handler.__name__}")
-            return job(names[-1], **{"retry": Constant(0), **options})(handler)
+            return job(names[-1], **{"retry": Constant(0), "max_attempts": 3, **options})(handler)
 
         return register
 

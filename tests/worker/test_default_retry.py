@@ -9,7 +9,7 @@ import pytest
 from django.core.management import call_command
 
 from django_pgbroker import ByError, ConfigurationError, Constant, Exponential, enqueue, preview_delays
-from django_pgbroker.checks import check_retry_defaults, check_settings
+from django_pgbroker.checks import check_settings
 from django_pgbroker.conf import read_settings
 from django_pgbroker.domain.names import INTERNAL_JOB_TYPES
 from django_pgbroker.maintenance.reclaim import Reclaimer
@@ -89,27 +89,13 @@ def test_misspelled_exception_is_reported_once(declare, settings):
     assert (warning.id, "DEFAULT_RETRY" in warning.msg) == ("django_pgbroker.W005", True)
 
 
-@pytest.mark.parametrize("given", [{}, {"DEFAULT_RETRY": Exponential()}, {"DEFAULT_MAX_ATTEMPTS": 3}])
-def test_only_the_deployment_check_mentions_unset_defaults(settings, given):
-    settings.PGBROKER = given
-    for deploy in (False, True):
-        out = StringIO()
-        call_command("check", deploy=deploy, stdout=out, stderr=out)
-        assert ("django_pgbroker.I001" in out.getvalue()) == (deploy and not given)
-    assert not any(each.is_serious(level=30) for each in check_retry_defaults(None))
-
-
-@pytest.mark.parametrize("page", ["start/tutorial.md", "write/failures.md"])
-def test_recommended_settings_span_about_a_day(settings, page):
-    given = eval(re.search(r"^PGBROKER = (.*DEFAULT_RETRY.*)", (DOCS / page).read_text(), re.MULTILINE)[1])
+def test_recommended_settings_span_about_a_day():
+    given = eval(
+        re.search(r"^PGBROKER = (.*DEFAULT_RETRY.*)", (DOCS / "write/failures.md").read_text(), re.MULTILINE)[1]
+    )
     delays = preview_delays(given["DEFAULT_RETRY"], given["DEFAULT_MAX_ATTEMPTS"] - 1)
 
     # Each delay is uniformly distributed between its bounds.
     mean = sum(each.min_seconds + each.max_seconds for each in delays) / 2 / 3_600
     deviation = (sum((each.max_seconds - each.min_seconds) ** 2 for each in delays) / 12) ** 0.5 / 3_600
     assert [round(mean + spread * deviation) for spread in (-2, 0, 2)] == [20, 24, 28]
-
-    settings.PGBROKER = {}
-    [info] = check_retry_defaults(None)
-    assert eval(re.search(r"Exponential\(.*?\)", info.hint)[0]) == given["DEFAULT_RETRY"]
-    assert f" {given['DEFAULT_MAX_ATTEMPTS']}." in info.hint
