@@ -141,6 +141,11 @@ def find_pending_types(gateway: Gateway | CallerGateway, queue_id: int) -> list[
     return sorted(name for (name,) in gateway.fetch("find_pending_types", {"queue_id": queue_id}))
 
 
+def find_retry_types(gateway: Gateway, queue_id: int) -> list[str]:
+    """Return the job types that wait for a retry, among the first thousand scheduled jobs of a queue."""
+    return sorted(name for (name,) in gateway.fetch("find_retry_types", {"queue_id": queue_id}))
+
+
 def has_unfinished_work(
     gateway: Gateway, queue_id: int, versions: Mapping[int, int], *, only_due: bool = False
 ) -> bool:

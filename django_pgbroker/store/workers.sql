@@ -204,6 +204,24 @@ from (
 ) as pending;
 
 
+-- name: find_retry_types
+-- purpose: list the types of the retries that a worker with --until-empty leaves in a queue
+-- params:  queue_id bigint
+-- returns: names of job types with a retry among the first 1,000 scheduled jobs
+-- moves:
+-- locks:   none
+-- index:   job_due
+select distinct (select name from pgbroker.job_type where job_type.id = scheduled.job_type_id)
+from (
+    select job_type_id, attempt
+    from pgbroker.job
+    where queue_id = %(queue_id)s::bigint and state = {{ job.scheduled }}
+    order by available_at
+    limit 1000
+) as scheduled
+where attempt > 0;
+
+
 -- fragment: is_distant_retry
 -- Whether the row $1 has failed, and its next attempt is more than retry_seconds away.
 (

@@ -32,6 +32,7 @@ from django_pgbroker.store.names import find_job_type_ids, find_other_queues, fi
 from django_pgbroker.store.unknown_types import wake_known_jobs
 from django_pgbroker.store.workers import (
     find_pending_types,
+    find_retry_types,
     has_unfinished_work,
     is_registered,
     mark_worker_stopped,
@@ -265,6 +266,9 @@ class Session:
                     "Jobs remain in the queue. It is paused, its circuit breaker is open, or this worker doesn't "
                     "run their job types or versions."
                 )
+                telemetry.warning("worker.left_jobs", message, queue=name, job_types=", ".join(job_types))
+            if not self.options.is_burst and (job_types := find_retry_types(self.gateway, queue_id)):
+                message = "Jobs that wait for a retry remain in the queue. Run a worker again when they are due."
                 telemetry.warning("worker.left_jobs", message, queue=name, job_types=", ".join(job_types))
 
     def end(self, reason: str) -> None:

@@ -126,7 +126,7 @@ def test_reclaimed_job(scripted, gateway, rows, *, is_overdue, deaths, timeouts,
     assert handle.status() is state
 
 
-def test_until_empty_leaves_a_distant_retry_and_the_jobs_behind_it(scripted, run_until_empty):
+def test_until_empty_leaves_a_distant_retry_and_the_jobs_behind_it(scripted, run_until_empty, caplog):
     fail = scripted(sequence_key="{script}", retry=lambda attempt: 0.01 if attempt == 1 else 3600)
     first, second = fail.enqueue("e"), fail.enqueue("e")
     blocked, behind_blocked = fail.using(depends_on=[first]).enqueue("ee"), fail.enqueue("ee")
@@ -135,6 +135,7 @@ def test_until_empty_leaves_a_distant_retry_and_the_jobs_behind_it(scripted, run
 
     assert Job.objects.get(pk=first.id).attempt == 2
     assert [each.status().label for each in (second, blocked, behind_blocked)] == ["parked", "blocked", "parked"]
+    assert "worker.left_jobs" in [getattr(each, "event", None) for each in caplog.records]
 
 
 @pytest.mark.parametrize(
@@ -143,7 +144,7 @@ def test_until_empty_leaves_a_distant_retry_and_the_jobs_behind_it(scripted, run
 )
 def test_a_retry_holds_up_a_schedule_for_about_one_interval(scripted, clock, *, overlap, retry, is_capped):
     fail = scripted(retry=retry)
-    create_schedule("sync", job=fail.name, cron="* * * * *", overlap=overlap, actor="test")
+    create_schedule("sync", {"job": fail.name, "cron": "* * * * *", "overlap": overlap}, actor="test")
     clock.advance(minutes=1)
     run_jobs(schedules=True, raise_errors=False)
     for _ in range(7):
