@@ -1,14 +1,13 @@
 """Decide the result of an attempt: the outcome and error to record, and the job's next state."""
 
-import math
 import random
 from collections.abc import Callable, Collection, Sequence
-from datetime import timedelta
 
-from django_pgbroker.domain.directives import Cancel, Directive, Discard, Retry, Snooze
+from django_pgbroker.domain.directives import Cancel, Directive, Discard, Retry, Snooze, as_delay_seconds
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.failures.classification import ErrorRules, explain_no_retry, name_class
+from django_pgbroker.domain.failures.exception_groups import choose_error
 from django_pgbroker.domain.failures.fingerprint import fingerprint_error, fingerprint_without_exception
 from django_pgbroker.domain.failures.handler_frames import starting_at_handler
 from django_pgbroker.domain.failures.retry_after import apply_retry_after
@@ -42,9 +41,6 @@ LOST_IN_OUTAGE = "worker lost during a database outage"
 #: The error classes for failures without an exception: a worker or child process died, or the job timed out.
 WORKER_LOST = "django_pgbroker.WorkerLost"
 TIMED_OUT = "django_pgbroker.TimedOut"
-
-#: The longest delay that a handler can request. No backoff is longer, and adding it to a date can't overflow.
-_MAX_WAIT_SECONDS = 366 * 86_400.0
 
 _RETRY_STATES = (JobState.SCHEDULED, JobState.PENDING)
 
@@ -83,7 +79,7 @@ def decide_after_return(
 
 def decide_after_error(
     claim: ClaimedJob,
-    error: BaseException,
+    raised: BaseException,
     run_microseconds: int,
     retry_policy: RetryPolicy,
     draw: Callable[[], float] = random.random,
@@ -94,20 +90,22 @@ def decide_after_error(
     """Return the result for a handler that raised. A ``Directive`` is followed, and any other exception is a failure.
 
     Args:
+        raised: For an exception group, the error from ``choose_error()`` counts as if it had been raised alone.
         draw: Returns a random number from 0 to 1, for jitter.
         rules: The rules for which errors are retried, in order of precedence.
         max_snoozes: A job that snoozes more often than this becomes a dead letter.
     """
     base = AttemptResult(claim.id, claim.lease_token, Outcome.FAILED, JobState.DEAD, run_microseconds=run_microseconds)
+    error = choose_error(raised, rules, retry_policy)
     reason = _reason_of(error) if isinstance(error, Directive) else ""
     match error:
         case Snooze():
             snoozed = base._replace(outcome=Outcome.SNOOZED, reason=reason or None)
-            return _snooze(snoozed, claim.snoozes + 1, _as_seconds(error.seconds), max_snoozes)
+            return _snooze(snoozed, claim.snoozes + 1, as_delay_seconds(error.seconds), max_snoozes)
         case Cancel():
             cancelled = base._replace(outcome=Outcome.CANCELLED, next_state=JobState.CANCELLED, reason=reason or None)
             return cancelled._replace(cause=OutcomeCause.CANCELLED_BY_HANDLER)
-    failed = base._replace(error=record_error(error))
+    failed = base._replace(error=record_error(error, raised))
     if isinstance(error, Discard):
         return failed._replace(reason=reason or "discarded by the handler")
     if not isinstance(error, Directive) and (no_retry_reason := explain_no_retry(error, rules)):
@@ -115,8 +113,9 @@ def decide_after_error(
     if claim.attempt >= claim.max_attempts:
         return failed._replace(reason=reason or "attempts exhausted")
     if isinstance(error, Retry) and error.after is not None:
-        return _with_delay(failed._replace(reason=reason or None), _as_seconds(error.after))
-    wait = wait_after(retry_policy, claim.attempt, draw, _error_for_policy(error))
+        return _with_delay(failed._replace(reason=reason or None), as_delay_seconds(error.after))
+    cause = choose_error(_error_for_policy(error), (), retry_policy)
+    wait = wait_after(retry_policy, claim.attempt, draw, cause)
     seconds = apply_retry_after(wait.seconds, error, draw)
     return _with_delay(failed._replace(reason=_join_reasons(reason, wait.fault)), seconds)
 
@@ -166,7 +165,7 @@ def decide_after_stop(
     """
     if stop.kind in (StopKind.DRAINING, StopKind.LOST):
         return interrupt(claim, stop.reason, max_interruptions)._replace(run_microseconds=run_microseconds)
-    record = None if error is None else record_error(error)
+    record = None if error is None else record_error(choose_error(error, (), retry_policy), error)
     base = AttemptResult(
         claim.id, claim.lease_token, Outcome.CANCELLED, JobState.CANCELLED, 0.0, run_microseconds, None, record,
         sanitise_text(stop.reason, REASON_LIMIT),
@@ -260,12 +259,12 @@ def interrupt(claim: ClaimedJob, reason: str, limit: int | None = None) -> Attem
     )
 
 
-def record_error(error: BaseException) -> ErrorRecord:
-    """Return the details to store for an exception, even if formatting it raises."""
+def record_error(error: BaseException, group: BaseException | None = None) -> ErrorRecord:
+    """Return the details to store for an exception, even if formatting it raises. The traceback shows its ``group``."""
     return ErrorRecord(
         error_class=sanitise_text(name_class(type(error)), 200),
         message=sanitise_text(_text_of(error), MESSAGE_LIMIT),
-        traceback=sanitise_text(_traceback_of(error), TRACEBACK_LIMIT),
+        traceback=sanitise_text(_traceback_of(error if group is None else group), TRACEBACK_LIMIT),
         fingerprint=fingerprint_error(error),
     )
 
@@ -286,17 +285,6 @@ def _quarantine(lost: AttemptResult, deaths: int, limit: int | None) -> AttemptR
 
 def _with_delay(result: AttemptResult, seconds: float) -> AttemptResult:
     return result._replace(next_state=JobState.SCHEDULED if seconds > 0 else JobState.PENDING, delay_seconds=seconds)
-
-
-def _as_seconds(value: object) -> float:
-    """Convert any value from a handler to a delay that the database can add to a date."""
-    try:
-        seconds = float(value.total_seconds() if isinstance(value, timedelta) else value)  # type: ignore[arg-type]
-    except OverflowError:
-        return _MAX_WAIT_SECONDS
-    except (TypeError, ValueError):
-        return 0.0
-    return 0.0 if math.isnan(seconds) else min(max(seconds, 0.0), _MAX_WAIT_SECONDS)
 
 
 def _reason_of(directive: Directive) -> str:

@@ -1,5 +1,6 @@
 """Exceptions that a handler raises to retry, snooze, cancel or discard its own job."""
 
+import math
 from datetime import UTC, datetime, timedelta
 from typing import TypeGuard
 
@@ -7,6 +8,9 @@ from django_pgbroker.domain.errors import show_value
 from django_pgbroker.domain.validation import plain
 
 _MIN_SNOOZE_SECONDS = 1
+
+#: The longest delay that a handler can request. No backoff is longer, and adding it to a date can't overflow.
+_MAX_WAIT_SECONDS = 366 * 86_400.0
 
 
 class Directive(Exception):
@@ -106,6 +110,17 @@ class TransactionEnded(Discard):
             "The handler of an atomic job ended its transaction, so some of its writes may be committed. Remove the "
             "COMMIT, ROLLBACK or connection.close(), or remove atomic=True. Check the data before you redrive the job."
         )
+
+
+def as_delay_seconds(value: object) -> float:
+    """Convert any value from a handler to a delay that the database can add to a date."""
+    try:
+        seconds = float(value.total_seconds() if isinstance(value, timedelta) else value)  # type: ignore[arg-type]
+    except OverflowError:
+        return _MAX_WAIT_SECONDS
+    except (TypeError, ValueError):
+        return 0.0
+    return 0.0 if math.isnan(seconds) else min(max(seconds, 0.0), _MAX_WAIT_SECONDS)
 
 
 def _is_valid_delay(value: object, min_seconds: float) -> TypeGuard[float | timedelta]:

@@ -63,7 +63,7 @@ ERRORS = [
     (ExitsOnStr(), f"{__name__}.ExitsOnStr", "SystemExit"),
     (ValueError("nul \x00 byte"), "builtins.ValueError", r"nul \x00 byte"),
     (ValueError("lone \ud800"), "builtins.ValueError", r"lone \ud800"),
-    (ExceptionGroup("two", [ValueError("1"), KeyError("2")]), "builtins.ExceptionGroup", "two (2 sub-exceptions)"),
+    (ExceptionGroup("two", [ValueError("1"), KeyError("2")]), "builtins.ValueError", "1"),
 ]
 
 

@@ -5,6 +5,7 @@ from typing import Protocol
 from django_pgbroker.domain.attempt_results import REASON_LIMIT, WORKER_LOST, record_without_exception
 from django_pgbroker.domain.directives import Retry, Snooze
 from django_pgbroker.domain.failures.classification import ErrorRules, explain_no_retry, list_classes
+from django_pgbroker.domain.failures.exception_groups import list_errors
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome, OutcomeCause
@@ -65,7 +66,14 @@ def make_dead(result: AttemptResult, explanation: str) -> AttemptResult:
 
 
 def asks_for_retry(error: BaseException, own_rules: ErrorRules) -> bool:
-    """Return whether an exception requests another run: it is ``Retry`` or ``Snooze``, or ``retry_on`` lists it."""
+    """Return whether an exception requests another run: it is ``Retry`` or ``Snooze``, or ``retry_on`` lists it.
+
+    In an exception group, every error must request it.
+    """
+    return all(_asks_for_retry(each, own_rules) for each in list_errors(error, [own_rules]))
+
+
+def _asks_for_retry(error: BaseException, own_rules: ErrorRules) -> bool:
     if any(kind is Retry or kind is Snooze for kind in list_classes(error)):
         return True
     return bool(own_rules.retry_on) and explain_no_retry(error, [own_rules]) is None

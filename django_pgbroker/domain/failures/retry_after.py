@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from email.utils import parsedate_to_datetime
+from itertools import islice
 from typing import Any
 
 from django_pgbroker.domain.failures.backoff import MAX_DELAY_SECONDS
@@ -40,12 +41,15 @@ def find_retry_after(error: BaseException) -> float | None:
     return None
 
 
-def _chain(error: BaseException | None) -> Iterator[BaseException]:
-    for _ in range(_MAX_CHAIN_LENGTH):
-        if not isinstance(error, BaseException):
-            return
-        yield error
-        error = error.__cause__
+def _chain(error: BaseException) -> Iterator[BaseException]:
+    """Yield the exception and its causes. A cause can be an exception group, whose errors then follow it."""
+    chain = [error]
+    for each in islice(chain, _MAX_CHAIN_LENGTH):
+        yield each
+        if isinstance(each, BaseExceptionGroup):
+            chain += each.exceptions[:_MAX_CHAIN_LENGTH]
+        if isinstance(each.__cause__, BaseException):
+            chain.append(each.__cause__)
 
 
 def _read_attribute(error: BaseException) -> float | None:

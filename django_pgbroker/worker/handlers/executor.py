@@ -24,6 +24,8 @@ from django_pgbroker.domain.attempt_results import (
 )
 from django_pgbroker.domain.directives import Directive, TransactionEnded
 from django_pgbroker.domain.errors import EncryptionKeyUnavailable
+from django_pgbroker.domain.failures.classification import ErrorRules
+from django_pgbroker.domain.failures.exception_groups import choose_error
 from django_pgbroker.domain.failures.no_retry import asks_for_retry, can_repeat, forbid_retry, refuse_repeat
 from django_pgbroker.domain.failures.tracebacks import walk_leaves
 from django_pgbroker.domain.names import is_delivery
@@ -400,6 +402,8 @@ class Executor:
             if not may_repeat and (alias := find_related_alias(cause)):
                 self.connection_waits.probe_after_loss(claim, alias)
             result = self._classify_error(job_type, claim, error, run_microseconds)._replace(refusal=refusal)
+            if isinstance(error, BaseExceptionGroup):  # Log the error that was recorded.
+                error = choose_error(error, _list_rules(job_type), choose_retry_policy(job_type, claim.headers))
         except BaseException as broken:
             error = broken
             result = AttemptResult(
@@ -438,28 +442,28 @@ class Executor:
 
     def _classify_error(self, job_type: JobType, claim: ClaimedJob, error: BaseException, ran: int) -> AttemptResult:
         policy = choose_retry_policy(job_type, claim.headers)
-        if isinstance(error, JobStopped):
+        rules = _list_rules(job_type)
+        chosen = choose_error(error, rules, policy)
+        if isinstance(chosen, JobStopped):
             max_interruptions = job_type.max_interruptions
             return decide_after_stop(
-                claim, error.stop, ran, policy, job_type=job_type.name, max_interruptions=max_interruptions
+                claim, chosen.stop, ran, policy, job_type=job_type.name, max_interruptions=max_interruptions
             )
         stop = self._link.find_stop(claim.lease_token)
         if stop is not None and stop.is_forced and not isinstance(error, TransactionEnded):
             return decide_after_stop(
                 claim, stop, ran, policy, error=error, max_interruptions=job_type.max_interruptions
             )
-        if limit := find_exceeded(job_type.session_limits, error):
+        if limit := find_exceeded(job_type.session_limits, chosen):
             exceeded = Stop(StopKind.TIMED_OUT, f"{limit} of {job_type.session_limits[limit]:g}s exceeded")
             return decide_after_stop(claim, exceeded, ran, policy, error=error)
-        settings = get_settings()
         return decide_after_error(
             claim,
             error,
             ran,
             policy,
-            # The project's rules must not turn an outage into undelivered messages.
-            rules=(job_type.error_rules, *(() if is_delivery(job_type.name) else [settings.error_rules])),
-            max_snoozes=settings.max_snoozes if job_type.max_snoozes is None else job_type.max_snoozes,
+            rules=rules,
+            max_snoozes=get_settings().max_snoozes if job_type.max_snoozes is None else job_type.max_snoozes,
         )
 
     def result_of_abandoned(self, claim: ClaimedJob, stop: Stop, run_microseconds: int) -> AttemptResult:
@@ -478,6 +482,11 @@ class Executor:
         """Return whether the worker interrupted the handler, which leaves its connections in an unknown state."""
         stop = self._link.find_stop(claim.lease_token)
         return stop is not None and stop.is_forced
+
+
+def _list_rules(job_type: JobType) -> tuple[ErrorRules, ...]:
+    """The project's rules must not turn an outage into undelivered messages."""
+    return (job_type.error_rules, *(() if is_delivery(job_type.name) else [get_settings().error_rules]))
 
 
 def _limit_sessions(job_type: JobType) -> AbstractContextManager[None]:
