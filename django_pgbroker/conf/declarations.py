@@ -178,8 +178,10 @@ class Settings:
         (), "Exception classes, or their dotted paths, that make a job a dead letter without a retry."
     )
     default_timeout_seconds: int = _setting(
-        300, "The time limit per attempt for jobs that do not specify one.", 1, MAX_TIMEOUT_SECONDS
-    )
+        300,
+        "The time limit per attempt for jobs that do not specify one. It only applies to Django's tasks if you set it.",
+        1, MAX_TIMEOUT_SECONDS,
+    )  # fmt: skip
     atomic_timeout_seconds: int = _setting(
         30, "The time limit per attempt for `atomic=True` jobs that do not specify one.", 1, MAX_ATOMIC_SECONDS
     )

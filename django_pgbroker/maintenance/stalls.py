@@ -1,16 +1,19 @@
-"""The task that notices due jobs that no worker starts."""
+"""The task that notices due jobs that no worker starts, and tasks that may never end."""
 
 from functools import partial
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.alerts.rules import LONG_TASK_REMEDY
 from django_pgbroker.maintenance.base import OnDemandTask, TickResult
+from django_pgbroker.operations.queries.long_tasks import list_long_tasks
 from django_pgbroker.operations.stalls.descriptions import describe_stall
 from django_pgbroker.operations.stalls.detection import Stall, record_check
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.problems import LongJob
 
 
 class StallMonitor(OnDemandTask):
-    """Store what the reports of stalls need, and log each stall once. It runs even if alerts are off."""
+    """Store what the reports of stalls need, and log each stall and long task once. It runs even if alerts are off."""
 
     name = "stall_monitor"
     interval_seconds = 20
@@ -18,6 +21,7 @@ class StallMonitor(OnDemandTask):
 
     def __init__(self) -> None:
         self._logged: dict[str, float] = {}
+        self._long_tasks: list[LongJob] = []
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
         if self.grace.was_outage(seconds_ago=0):
@@ -25,6 +29,8 @@ class StallMonitor(OnDemandTask):
         new = [each for each in record_check(gateway) if self._logged.get(each.subject) != each.since]
         reports = tuple(_report(gateway, each) for each in new)
         self._logged |= {each.subject: each.since for each in new}
+        known, self._long_tasks = set(self._long_tasks), list_long_tasks(gateway)
+        reports += tuple(_report_long_task(each) for each in self._long_tasks if each not in known)
         return TickResult(0, reports=reports)
 
 
@@ -43,3 +49,8 @@ def _report(gateway: Gateway, stall: Stall) -> partial[None]:
     return partial(
         telemetry.warning, "queue.stalled", message, queue=stall.queue, job_type=stall.job_type, first=stall.id
     )
+
+
+def _report_long_task(task: LongJob) -> partial[None]:
+    message = f"{task.job_type} has run for over an hour, and has no time limit. {LONG_TASK_REMEDY}"
+    return partial(telemetry.warning, "task.long", message, job=task.id, job_type=task.job_type, queue=task.queue)

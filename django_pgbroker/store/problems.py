@@ -1,7 +1,7 @@
 """Find the problems that alerts, ``pgbroker_status`` and the doctor report."""
 
 from collections.abc import Iterable, Mapping
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any, NamedTuple
 
 from django_pgbroker.domain.alerts.rules import (
@@ -50,6 +50,13 @@ class NewDeadLetters(NamedTuple):
     jobs: int
     last_job_id: int
     last_failed_at: datetime
+
+
+class LongJob(NamedTuple):
+    id: int
+    job_type: str
+    queue: str
+    started_at: datetime
 
 
 class FailingGroup(NamedTuple):
@@ -164,6 +171,12 @@ def describe_error_group(gateway: Gateway, fingerprint: int, since: datetime) ->
 def describe_dead_letter(gateway: Gateway, job_id: int) -> Failure | None:
     rows = gateway.fetch("describe_dead_letter", {"id": job_id})
     return Failure(*rows[0]) if rows else None
+
+
+def find_long_jobs(gateway: Gateway | CallerGateway, timeout_seconds: int, duration: timedelta) -> list[LongJob]:
+    """Return the jobs with this timeout whose current attempt has run for at least ``duration``."""
+    params = {"timeout_seconds": timeout_seconds, "seconds": duration.total_seconds()}
+    return [LongJob._make(row) for row in gateway.fetch("find_long_jobs", params)]
 
 
 def find_interrupted_jobs(gateway: Gateway) -> list[tuple[str, int, int, datetime]]:

@@ -363,6 +363,24 @@ where interruptions >= %(least)s::int and coalesce((
 order by 1, id desc;
 
 
+-- name: find_long_jobs
+-- purpose: find the jobs with this timeout whose current attempt has run for some time
+-- params:  timeout_seconds int, seconds float8
+-- returns: id, job type name, queue name, started_at; by ID
+-- moves:
+-- locks:   none
+-- index:   job_running
+-- The workers' slots limit the number of running jobs. One whose lease has expired only waits to be reclaimed.
+select
+    id, (select name from pgbroker.job_type where job_type.id = job.job_type_id),
+    (select name from pgbroker.queue where queue.id = job.queue_id), started_at
+from pgbroker.job
+where state = {{ job.running }} and timeout_seconds = %(timeout_seconds)s::int
+  and started_at <= (select pgbroker.clock() - %(seconds)s::float8 * interval '1 second')
+  and lease_expires_at > (select pgbroker.clock())
+order by id;
+
+
 -- name: find_opened_breakers
 -- purpose: list the circuit breakers that failures have opened recently, even if they have closed again
 -- params:  seconds float8

@@ -198,6 +198,21 @@ def test_overriding_the_setting(add, settings, configure):
     assert [job_of(each.enqueue(1)).max_attempts for each in (add, echo)] == [7, 7]
 
 
+@pytest.mark.parametrize(
+    ("options", "given", "seconds"),
+    [
+        ({}, {}, 30 * 86_400),
+        ({}, {"DEFAULT_TIMEOUT_SECONDS": 300}, 300),
+        ({"timeout": 9}, {}, 9),
+        ({"atomic": True}, {}, 30),
+    ],
+)
+def test_a_task_has_no_time_limit_unless_the_project_sets_one(configure, settings, *, options, given, seconds):
+    configure(**options)
+    settings.PGBROKER = given
+    assert job_of(task(functions.add).enqueue(1)).timeout_seconds == seconds
+
+
 @needs_options
 def test_options_on_the_task_override_the_settings(configure):
     configure(max_attempts=7, timeout=11)

@@ -53,6 +53,7 @@ STATEMENTS = [
     ("find_unstarted_jobs", {"ids": MIXED_IDS, "seconds": 60.0}, 2 * BATCH),
     ("describe_followers", {"id": 5, "bound": BATCH}, 2 * BATCH),
     ("find_interrupted_jobs", {"least": 0, "bound": BATCH}, 500 + 2 * BATCH),
+    ("find_long_jobs", {"timeout_seconds": 60, "seconds": 3600.0}, 500),
     ("find_live_members", {"group_id": 7, "after": 0, "batch": 5}, 5),
     ("find_first_members", {"group_id": 7, "most": 5}, 10),
     ("find_failed_members", {"group_id": 7, "after": 0, "rows": 5, "finished_before": None}, 5),

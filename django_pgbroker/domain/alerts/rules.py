@@ -24,6 +24,10 @@ INTERRUPTIONS_REMEDY = (
     "web server's --max-requests, or run `manage.py pgbroker_worker` instead."
 )
 
+#: A task without a time limit is reported when it has run for this long.
+LONG_AFTER = timedelta(hours=1)
+LONG_TASK_REMEDY = "If it hangs, cancel it. If it needs this long, give it a time limit."
+
 
 class AlertKind(StrEnum):
     """The values are stored and used in the settings. A message lists its alerts in this order."""
@@ -35,6 +39,7 @@ class AlertKind(StrEnum):
     DEAD_LETTERS = "dead_letters"
     FAILING_JOBS = "failing_jobs"
     INTERRUPTED_JOBS = "interrupted_jobs"
+    LONG_TASK = "long_task"
     OPEN_BREAKER = "open_breaker"
     MISSED_SCHEDULE = "missed_schedule"
     SLOW_QUEUE = "slow_queue"

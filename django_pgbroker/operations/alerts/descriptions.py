@@ -6,7 +6,14 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.alerts.rules import CONDITIONS, INTERRUPTIONS_REMEDY, Alert, AlertKind, Incident
+from django_pgbroker.domain.alerts.rules import (
+    CONDITIONS,
+    INTERRUPTIONS_REMEDY,
+    LONG_TASK_REMEDY,
+    Alert,
+    AlertKind,
+    Incident,
+)
 from django_pgbroker.domain.formatting import counted, describe_bytes, describe_seconds, short_class_name
 from django_pgbroker.domain.text import abridge
 from django_pgbroker.domain.validation import write_fingerprint
@@ -231,6 +238,16 @@ def _describe_interrupted_jobs(_gateway: Gateway, alert: Alert) -> Section:
     )
 
 
+def _describe_long_task(_gateway: Gateway, alert: Alert) -> Section:
+    job_id = alert.details["id"]
+    return Section(
+        f"{alert.subject} has run for over an hour",
+        [f"Job {job_id} has no time limit, so nothing will stop it.", LONG_TASK_REMEDY],
+        Page("job", job_id),
+        [("Show it", f"pgbroker_jobs show {job_id}")],
+    )
+
+
 def _describe_open_breaker(_gateway: Gateway, alert: Alert) -> Section:
     return Section(
         f"The circuit breaker {alert.subject} opened",
@@ -302,6 +319,7 @@ _DESCRIBERS: dict[str, Callable[[Gateway, Alert], Section | None]] = {
     AlertKind.DEAD_LETTERS: _describe_dead_letters,
     AlertKind.FAILING_JOBS: _describe_failing_jobs,
     AlertKind.INTERRUPTED_JOBS: _describe_interrupted_jobs,
+    AlertKind.LONG_TASK: _describe_long_task,
     AlertKind.OPEN_BREAKER: _describe_open_breaker,
     AlertKind.MISSED_SCHEDULE: _describe_missed_schedule,
     AlertKind.SLOW_QUEUE: _describe_slow_queue,

@@ -5,6 +5,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from django_pgbroker.domain.alerts.rules import (
+    LONG_AFTER,
     TOLERANCE,
     Alert,
     AlertKind,
@@ -15,6 +16,7 @@ from django_pgbroker.domain.alerts.rules import (
 )
 from django_pgbroker.operations.queries.activity import count_late_minutes, list_objectives, measure_latencies
 from django_pgbroker.operations.queries.history_size import LARGE_BYTES, forecast_history
+from django_pgbroker.operations.queries.long_tasks import list_long_tasks
 from django_pgbroker.operations.queries.overview import STALE_AFTER_SECONDS
 from django_pgbroker.operations.stalls.detection import list_stalls
 from django_pgbroker.store import problems
@@ -121,6 +123,7 @@ class _Finder:
             AlertKind.DEAD_LETTERS: self._find_dead_letters_without_error,
             AlertKind.FAILING_JOBS: self._find_failing_jobs,
             AlertKind.INTERRUPTED_JOBS: self._find_interrupted_jobs,
+            AlertKind.LONG_TASK: self._find_long_tasks,
             AlertKind.OPEN_BREAKER: self._find_opened_breakers,
             AlertKind.MISSED_SCHEDULE: self._find_missed_schedules,
             AlertKind.SLOW_QUEUE: self._find_slow_queues,
@@ -200,6 +203,12 @@ class _Finder:
         """These are events, because a process that is replaced soon after its start never checks for conditions."""
         for name, job_id, times, created_at in problems.find_interrupted_jobs(self._gateway):
             yield Alert(AlertKind.INTERRUPTED_JOBS, name, {"id": job_id, "times": times}, created_at)
+
+    def _find_long_tasks(self) -> Iterator[Alert]:
+        """Yield the latest start of each type, so that a task that has hung for days doesn't hide new ones."""
+        tasks = sorted(list_long_tasks(self._gateway), key=lambda each: each.started_at)
+        for name, task in {each.job_type: each for each in tasks}.items():
+            yield Alert(AlertKind.LONG_TASK, name, {"id": task.id}, task.started_at + LONG_AFTER)
 
     def _find_opened_breakers(self) -> Iterator[Alert]:
         for breaker_id, name, opened_at, reason in problems.find_opened_breakers(self._gateway):

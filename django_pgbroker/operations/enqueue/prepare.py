@@ -9,7 +9,7 @@ from typing import Any
 
 from django.core.signals import setting_changed
 
-from django_pgbroker.conf import Settings, get_settings
+from django_pgbroker.conf import Settings, get_settings, is_configured
 from django_pgbroker.conf.declarations import MAX_ATOMIC_SECONDS, MAX_ATTEMPTS, MAX_TIMEOUT_SECONDS
 from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, UnknownQueue
 from django_pgbroker.domain.failures.backoff import RetryPolicy
@@ -188,6 +188,8 @@ def _resolve_timeout(job_type: JobType, requested: Duration | None, settings: Se
     maximum, default = MAX_TIMEOUT_SECONDS, settings.default_timeout_seconds
     if job_type.is_atomic:
         maximum, default = MAX_ATOMIC_SECONDS, settings.atomic_timeout_seconds
+    elif hasattr(job_type.handler, "task_declaration") and not is_configured("DEFAULT_TIMEOUT_SECONDS"):
+        default = MAX_TIMEOUT_SECONDS  # Django gives its tasks no time limit.
     return read_seconds("timeout", _first(requested, job_type.timeout_seconds, default), 1, maximum)
 
 

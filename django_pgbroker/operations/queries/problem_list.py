@@ -24,6 +24,7 @@ from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.queries.activity import ERROR_BUDGET, Latency, read_latencies
 from django_pgbroker.operations.queries.job_list import MAX_OVERDUE, list_overdue_ids
+from django_pgbroker.operations.queries.long_tasks import list_long_tasks
 from django_pgbroker.operations.queries.open_errors import OpenError, list_open_errors
 from django_pgbroker.operations.queries.overview import list_unknown_types, list_workers
 from django_pgbroker.operations.queries.queue_status import (
@@ -56,6 +57,7 @@ class ProblemKind(StrEnum):
     UNKNOWN_TYPE = "unknown_type"
     STALLED_JOBS = "stalled_jobs"
     OVERDUE_JOBS = "overdue_jobs"
+    LONG_TASK = "long_task"
     PAUSED_QUEUE = "paused_queue"
     SLOW_QUEUE = "slow_queue"
     OPEN_BREAKER = "open_breaker"
@@ -114,6 +116,7 @@ def list_problems(
         (JobType, "pgbroker_types list", _unknown_types(rows(Job), scanned)),
         (Job, "pgbroker_doctor", _stalled_jobs(rows(Job), queues)),
         (Job, "pgbroker_jobs list", _overdue_jobs(rows(Job))),
+        (Job, "pgbroker_jobs list --state running", _long_tasks(rows(Job))),
         (Queue, "pgbroker_queues list", _paused_queues(queues)),
         (Queue, "pgbroker_queues list", _slow_queues(queues, latencies)),
         (Breaker, "pgbroker_breakers list", _open_breakers(rows(Breaker))),
@@ -177,6 +180,19 @@ def _overdue_jobs(jobs: QuerySet[Any, Any]) -> Iterator[Problem]:
         subject = Link(text, Job, filters={"state": JobState.RUNNING.value, "overdue": 1})
         details, command = [_("still running long after the timeout")], "pgbroker_jobs list --state running"
         yield Problem(ProblemKind.OVERDUE_JOBS, _("Overdue"), "failed", subject, details, command)
+
+
+def _long_tasks(jobs: QuerySet[Any, Any]) -> Iterator[Problem]:
+    if jobs.query.is_empty():
+        return
+    if not (tasks := list_long_tasks(open_caller_gateway(jobs.db))):
+        return
+    visible = dict(jobs.filter(has_id([each.id for each in tasks])).values_list("pk", Clock()))
+    for each in tasks:
+        if now := visible.get(each.id):
+            age = _("running for %(duration)s without a time limit") % {"duration": _between(each.started_at, now)}
+            subject, command = Link(each.job_type, Job, each.id), f"pgbroker_jobs show {each.id}"
+            yield Problem(ProblemKind.LONG_TASK, _("Long task"), "paused", subject, [age], command)
 
 
 def _paused_queues(queues: Sequence[QueueStatus]) -> Iterator[Problem]:
