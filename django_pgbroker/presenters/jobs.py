@@ -8,6 +8,7 @@ from typing import Any, Literal, NamedTuple
 
 from django.utils.translation import gettext as _
 
+from django_pgbroker.conf import MAX_TIMEOUT_SECONDS
 from django_pgbroker.domain.formatting import full_class_name
 from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.payload import FILE_KEY
@@ -141,7 +142,7 @@ def _detail_fields(detail: JobDetail) -> list[Field]:
         (_("Priority"), job.priority),
         (_("Worker crashes"), job.deaths),
         (_("Interruptions"), job.interruptions),
-        (_("Timeout"), _("%(seconds)s s") % {"seconds": job.timeout_seconds} if job.timeout_seconds else None),
+        (_("Timeout"), _describe_timeout(job.timeout_seconds)),
         (_("Tenant"), named_link("tenant", job.tenant)),
         (_("Created by"), getattr(detail.payload_row, "created_by", None)),
         (_("Correlation ID"), getattr(detail.payload_row, "correlation_id", None)),
@@ -334,3 +335,8 @@ def _arguments(detail: JobDetail) -> list[Section]:
 
 def _result(job: Any) -> list[Section]:
     return [] if job.result is None else [JobSection(_("Result"), text=pretty_json(split_types(job.result)[0]))]
+
+
+def _describe_timeout(seconds: int | None) -> str | None:
+    """A task without a time limit is stored with the longest timeout."""
+    return _("%(seconds)s s") % {"seconds": seconds} if seconds and seconds < MAX_TIMEOUT_SECONDS else None

@@ -116,7 +116,7 @@ def list_problems(
         (JobType, "pgbroker_types list", _unknown_types(rows(Job), scanned)),
         (Job, "pgbroker_doctor", _stalled_jobs(rows(Job), queues)),
         (Job, "pgbroker_jobs list", _overdue_jobs(rows(Job))),
-        (Job, "pgbroker_jobs list --state running", _long_tasks(rows(Job))),
+        (Job, "pgbroker_jobs list --state running", _long_tasks(rows(Job), queues)),
         (Queue, "pgbroker_queues list", _paused_queues(queues)),
         (Queue, "pgbroker_queues list", _slow_queues(queues, latencies)),
         (Breaker, "pgbroker_breakers list", _open_breakers(rows(Breaker))),
@@ -182,8 +182,8 @@ def _overdue_jobs(jobs: QuerySet[Any, Any]) -> Iterator[Problem]:
         yield Problem(ProblemKind.OVERDUE_JOBS, _("Overdue"), "failed", subject, details, command)
 
 
-def _long_tasks(jobs: QuerySet[Any, Any]) -> Iterator[Problem]:
-    if jobs.query.is_empty():
+def _long_tasks(jobs: QuerySet[Any, Any], queues: Sequence[QueueStatus]) -> Iterator[Problem]:
+    if jobs.query.is_empty() or not any(each.depths[JobState.RUNNING].jobs for each in queues):
         return
     if not (tasks := list_long_tasks(open_caller_gateway(jobs.db))):
         return
