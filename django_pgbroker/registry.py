@@ -35,7 +35,12 @@ from django_pgbroker.domain.errors import (
     warn_caller,
 )
 from django_pgbroker.domain.executor_kinds import ExecutorKind
-from django_pgbroker.domain.failures.backoff import Exponential, RetryPolicy
+from django_pgbroker.domain.failures.backoff import (
+    DEFAULT_ATTEMPTS,
+    DEFAULT_TIMEOUTS_AND_CRASHES,
+    Exponential,
+    RetryPolicy,
+)
 from django_pgbroker.domain.failures.breakers import CircuitBreaker
 from django_pgbroker.domain.failures.classification import ErrorName, ErrorRules, read_error_rules
 from django_pgbroker.domain.failures.retry_by_error import FallbackPolicy, read_policy
@@ -578,6 +583,17 @@ def choose_retry_policy(job_type: JobType | None, headers: str | None) -> RetryP
         return find_stored_policy(headers) or policy
     except ConfigurationError as error:
         return FallbackPolicy(policy, f"using the job type's retry policy ({str(error).removesuffix('.')})")
+
+
+def choose_timeout_limit(job_type: JobType | None, max_attempts: int) -> int | None:
+    """Return how many of a job's attempts may time out or crash. If the project chose their number, all of them may."""
+    if is_configured("DEFAULT_MAX_ATTEMPTS") or (job_type is not None and job_type.max_attempts is not None):
+        return None
+    # A circuit breaker gives a job an extra attempt for each probe, so that probing costs it nothing.
+    probes = max_attempts - DEFAULT_ATTEMPTS
+    queues = get_settings().queues or {}
+    may_have_breaker = bool(job_type and job_type.breaker) or any(queue.breaker for queue in queues.values())
+    return DEFAULT_TIMEOUTS_AND_CRASHES + probes if probes == 0 or (probes > 0 and may_have_breaker) else None
 
 
 def _check_hook(option: str, hook: object) -> None:

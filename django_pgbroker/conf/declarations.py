@@ -7,9 +7,8 @@ from functools import cached_property
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
-from django_pgbroker.domain.failures.backoff import RetryPolicy
+from django_pgbroker.domain.failures.backoff import DEFAULT_ATTEMPTS, DEFAULT_POLICY, RetryPolicy
 from django_pgbroker.domain.failures.classification import ErrorName, ErrorRules, read_error_rules
-from django_pgbroker.domain.failures.defaults import DEFAULT_ATTEMPTS, DEFAULT_POLICY
 from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT, TenantSettings
 from django_pgbroker.domain.names import OUTBOX_QUEUE, find_route
 from django_pgbroker.domain.queue_settings import MAX_AGEING_SECONDS, QueueSettings, id_range_of

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Sequence
 from django_pgbroker.domain.attempt_results import LOST_AFTER_SUCCESS, decide_after_loss, decide_overdue
 from django_pgbroker.domain.failures.no_retry import decide_lost_for_good, forbid_retry
 from django_pgbroker.domain.failures.retry_by_error import wait_after
+from django_pgbroker.domain.failures.timeout_limit import limit_timeouts
 from django_pgbroker.domain.records import (
     AttemptResult,
     ClaimedJob,
@@ -15,11 +16,10 @@ from django_pgbroker.domain.records import (
     RenewalReport,
 )
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.registry import choose_retry_policy, registry
+from django_pgbroker.registry import choose_retry_policy, choose_timeout_limit, registry
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.arrays import array_of_booleans, array_of_integers
 from django_pgbroker.store.failures.quarantine import divert_quarantined
-from django_pgbroker.store.failures.timeout_limit import limit_timeouts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 _RENEWAL_STATUSES = RenewalReport._fields
@@ -153,7 +153,8 @@ def _decide_loss(job: ExpiredLease, spread_seconds: float, quarantine_after: int
     policy = choose_retry_policy(job_type, job.headers)
     seconds = wait_after(policy, job.attempt, random.random).seconds
     seconds += spread_seconds * random.random()  # noqa: S311 - no secret
-    return limit_timeouts(forbid_retry(decide_after_loss(job, seconds, quarantine_after), job_type), job, job_type)
+    result = forbid_retry(decide_after_loss(job, seconds, quarantine_after), job_type)
+    return limit_timeouts(result, job, choose_timeout_limit(job_type, job.max_attempts))
 
 
 def find_claims_of_worker(gateway: Gateway, worker_id: int, registration: str | None = None) -> set[tuple[int, int]]:
@@ -196,4 +197,4 @@ def reclaim_overdue_jobs(gateway: Gateway, jobs: Sequence[OverdueJob]) -> dict[i
 def _decide_overdue(job: OverdueJob) -> AttemptResult:
     job_type = registry.find(job.job_type)
     result = forbid_retry(decide_overdue(job, choose_retry_policy(job_type, job.headers)), job_type)
-    return limit_timeouts(result, job, job_type)
+    return limit_timeouts(result, job, choose_timeout_limit(job_type, job.max_attempts))

@@ -240,3 +240,18 @@ def _check_jitter(name: str, value: object) -> None:
 def _check_below_cap(name: str, value: float, cap: float) -> None:
     if value > cap:
         raise ConfigurationError(f"{name} ({value}) must not exceed cap_seconds ({cap}).")
+
+
+DEFAULT_ATTEMPTS = 10
+
+#: Jitter only lengthens these, so the last attempt comes at least an hour after the first. The seventh comes just after
+#: ``FAILING_FOR``, and raises the alert.
+DEFAULT_POLICY = Delays((1, 2, 8, 20, 60, 150, 480, 1080, 1800))
+
+#: How many of the default attempts may end in a timeout or a crash. Each of them takes a slot or a process away.
+DEFAULT_TIMEOUTS_AND_CRASHES = 3
+
+
+def cap_default_policy(seconds: float) -> Delays:
+    """Return the default policy with its delays shortened to at most ``seconds``, before jitter."""
+    return Delays([min(each, seconds) for each in DEFAULT_POLICY.seconds])

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from django_pgbroker.domain.celery_hints import suggest_attempts
 from django_pgbroker.domain.errors import ConfigurationError, show_value
-from django_pgbroker.domain.failures.backoff import MAX_DELAY_SECONDS, Exponential, RetryPolicy
+from django_pgbroker.domain.failures.backoff import DEFAULT_POLICY, MAX_DELAY_SECONDS, Exponential, RetryPolicy
 from django_pgbroker.domain.failures.classification import (
     MAX_NAMES,
     ErrorName,
@@ -18,7 +18,6 @@ from django_pgbroker.domain.failures.classification import (
     name_class,
     read_error_name,
 )
-from django_pgbroker.domain.failures.defaults import DEFAULT_POLICY
 
 #: Starts the reason of a failure whose retry policy could not be evaluated.
 POLICY_FAILED = "retry policy failed"

@@ -19,8 +19,7 @@ from django_pgbroker.domain.errors import (
     JobNotFound,
     PgbrokerError,
 )
-from django_pgbroker.domain.failures.backoff import RetryPolicy
-from django_pgbroker.domain.failures.defaults import DEFAULT_POLICY, cap_default_policy
+from django_pgbroker.domain.failures.backoff import DEFAULT_POLICY, RetryPolicy, cap_default_policy
 from django_pgbroker.domain.internal_headers import SCHEDULE_HEADER
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.options import JobOptions

@@ -27,6 +27,7 @@ from django_pgbroker.domain.errors import EncryptionKeyUnavailable
 from django_pgbroker.domain.failures.classification import ErrorRules
 from django_pgbroker.domain.failures.exception_groups import choose_error
 from django_pgbroker.domain.failures.no_retry import asks_for_retry, can_repeat, forbid_retry, refuse_repeat
+from django_pgbroker.domain.failures.timeout_limit import limit_timeouts
 from django_pgbroker.domain.failures.tracebacks import walk_leaves
 from django_pgbroker.domain.names import is_delivery
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
@@ -34,14 +35,13 @@ from django_pgbroker.domain.redaction import Secrets, active_secrets
 from django_pgbroker.domain.refusals import DatabaseRefusal
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
-from django_pgbroker.registry import JobType, choose_retry_policy, registry
+from django_pgbroker.registry import JobType, choose_retry_policy, choose_timeout_limit, registry
 from django_pgbroker.runtime.db.refusals import examine_error, examine_task_error, find_related_alias
 from django_pgbroker.runtime.db.session_limits import find_exceeded, limit_sessions
 from django_pgbroker.runtime.hidden_arguments import find_secrets, watch_text
 from django_pgbroker.runtime.redaction import redact_log_records, redacting
 from django_pgbroker.runtime.running_job import enter_job
 from django_pgbroker.runtime.tracing import find_job_tracer
-from django_pgbroker.store.failures.timeout_limit import limit_timeouts
 from django_pgbroker.tenancy import Scoped, scope_of_chunk
 from django_pgbroker.worker.handlers import log_capture
 from django_pgbroker.worker.handlers.arguments import load_watched
@@ -419,7 +419,8 @@ class Executor:
                 result = result._replace(error=record_error(broken))
         # A timeout or an interruption is not a request to retry, whichever exception it caused.
         if not may_repeat or result.outcome in (Outcome.TIMED_OUT, Outcome.INTERRUPTED):
-            result = limit_timeouts(forbid_retry(result, job_type), claim, job_type)
+            result = forbid_retry(result, job_type)
+            result = limit_timeouts(result, claim, choose_timeout_limit(job_type, claim.max_attempts))
         self._log(claim, result, error)
         return result
 
@@ -472,7 +473,8 @@ class Executor:
         abandoned = stop._replace(reason=f"{stop.reason}; handler did not stop and was abandoned")
         policy = choose_retry_policy(job_type, claim.headers)
         result = decide_after_stop(claim, abandoned, run_microseconds, policy, job_type=job_type.name)
-        result = limit_timeouts(forbid_retry(result, job_type), claim, job_type)
+        result = forbid_retry(result, job_type)
+        result = limit_timeouts(result, claim, choose_timeout_limit(job_type, claim.max_attempts))
         self._log(claim, result)
         if self._tracer:
             self._tracer.end_unfinished(claim, self._directory.identify, result, is_muted=self._has_muted_error(result))

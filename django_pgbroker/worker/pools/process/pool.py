@@ -12,16 +12,16 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import decide_after_child_death, interrupt, release
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.failures.no_retry import can_repeat, forbid_retry
+from django_pgbroker.domain.failures.timeout_limit import limit_timeouts
 from django_pgbroker.domain.job_logs import LogLine
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.refusals import DatabaseRefusal
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import Stop
-from django_pgbroker.registry import choose_retry_policy
+from django_pgbroker.registry import choose_retry_policy, choose_timeout_limit
 from django_pgbroker.runtime.db.alias_users import identify_type
 from django_pgbroker.runtime.declarations import deaths_before_quarantine
 from django_pgbroker.runtime.tracing import find_tracer
-from django_pgbroker.store.failures.timeout_limit import limit_timeouts
 from django_pgbroker.worker.handlers.events import log_outcome
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink
 from django_pgbroker.worker.handlers.log_capture import AddLine
@@ -434,7 +434,8 @@ class ProcessPool:
             job_type=job_type.name,
             quarantine_after=None if job_type.at_most_once else deaths_before_quarantine(job_type.name),
         )
-        result = limit_timeouts(forbid_retry(result, job_type), claim, job_type)
+        result = forbid_retry(result, job_type)
+        result = limit_timeouts(result, claim, choose_timeout_limit(job_type, claim.max_attempts))
         is_muted = result.error is not None and result.error.fingerprint in self._list_muted()
         if tracer := find_tracer():
             tracer.end_unfinished(claim, self._directory.identify, result, is_muted=is_muted)
