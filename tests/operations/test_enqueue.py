@@ -36,7 +36,7 @@ def test_a_job_gets_the_defaults_of_the_settings():
     job = stored(enqueue("tests.add", {"left": 1}))
 
     assert (job.queue.name, job.job_type.name, job.tenant.name) == ("default", "tests.add", "default")
-    assert (job.state, job.priority, job.attempt, job.max_attempts) == (JobState.PENDING, 0, 0, 3)
+    assert (job.state, job.priority, job.attempt, job.max_attempts) == (JobState.PENDING, 0, 0, 10)
     assert job.timeout_seconds == 300
     assert job.deadline_at is None
     assert job.available_at == job.created_at == job.claim_order

@@ -26,7 +26,7 @@ def test_the_function_that_enqueue_calls_has_the_current_definition_of_inserting
 @pytest.mark.parametrize(
     ("call", "options"),
     [
-        ("", {}),
+        ("", {"max_attempts": 3}),
         (
             ", queue => 'mail', priority => 5, run_at => '2090-01-01Z', max_attempts => 9, timeout_seconds => 7, "
             "tenant => 'acme', correlation_id => 'c', created_by => 'billing'",
@@ -44,11 +44,11 @@ def test_the_public_function_stores_the_same_job_as_python(observer, call, optio
     def columns(job_id):
         row = Job.objects.values().get(id=job_id) | JobPayload.objects.values().get(job_id=job_id)
         row["claim_order"] -= row["available_at"]
-        varying = {"id", "job_id", "created_at", "transaction_id"} | (set() if options else {"available_at"})
+        varying = {"id", "job_id", "created_at", "transaction_id"} | (set() if call else {"available_at"})
         return {name: value for name, value in row.items() if name not in varying}
 
     assert columns(ids[0]) == columns(ids[1])
-    assert JobHandle(ids[1]).status() is (JobState.SCHEDULED if options else JobState.PENDING)
+    assert JobHandle(ids[1]).status() is (JobState.SCHEDULED if call else JobState.PENDING)
 
 
 @pytest.mark.parametrize(
