@@ -5,7 +5,7 @@ from typing import Any
 #: The retry policy that the job was enqueued with.
 RETRY_HEADER = "pgbroker.retry"
 
-#: How often the job has timed out since it was enqueued or redriven. The statement ``acknowledge_jobs`` writes it.
+#: The numbers of the job's attempts that have timed out. The statement ``record_timeouts`` writes it.
 TIMEOUTS_HEADER = "pgbroker.timeouts"
 
 #: The schedule occurrence that created the job.

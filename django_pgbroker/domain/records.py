@@ -178,7 +178,7 @@ class OverdueJob(NamedTuple):
     headers: str | None = None
     tenant: str = DEFAULT_TENANT
     correlation_id: str | None = None
-    deaths: int = 0
+    lapses: int = 0
 
 
 class ReclaimedJob(NamedTuple):

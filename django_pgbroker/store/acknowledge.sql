@@ -29,8 +29,6 @@ and lease_token not in (select unnest({{ passed('pgbroker.skipped_tokens', bigin
 -- Waiting for an encryption key, a deploy or a connection doesn't count against the job's snoozes. A job that waits
 -- for a connection has started, so is_tracked keeps a duplicate from replacing its arguments.
 -- Reclaiming an overdue job counts as a lapse, so that the next worker can refuse to repeat an at-most-once job.
--- The timeouts of a requeued job are counted in a header, for limit_timeouts(). A redrive or a clone keeps the headers,
--- so the count starts again with a first attempt.
 -- A job whose next state is parked is quarantined on the fingerprint of its error.
 -- Run group deltas and dependency updates are only appended here, and processed later.
 -- Progress moves to the archive, where a completed job is at its total. A dead letter keeps its steps, so that a
@@ -221,24 +219,6 @@ returned as (
         started_at = null,
         worker_id = null
     where id = any (array(select id from unusual where next_state < {{ job.completed }}))
-),
-timed_out as materialized (
-    select array(
-        select id from unusual where outcome = {{ outcome.timed_out }} and next_state < {{ job.completed }}
-    ) as ids, array(select id from unusual where attempt = 1 and next_state < {{ job.completed }}) as first_ids
-),
-timeouts_counted as (
-    update pgbroker.job_payload
-    set headers = coalesce(headers, '{}') || jsonb_build_object(
-        'pgbroker.timeouts',
-        (job_id = any ((select ids from timed_out)::bigint[]))::int + case
-            when job_id <> all ((select first_ids from timed_out)::bigint[]) and jsonb_typeof(headers -> 'pgbroker.timeouts') = 'number'
-            then (headers -> 'pgbroker.timeouts')::numeric
-            else 0
-        end
-    )
-    where job_id = any ((select ids || first_ids from timed_out)::bigint[])
-      and (headers ? 'pgbroker.timeouts' or job_id = any ((select ids from timed_out)::bigint[]))
 ),
 measured as not materialized (
     select

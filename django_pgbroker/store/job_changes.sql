@@ -126,7 +126,19 @@ inserted as (
 ),
 inserted_payload as (
     {{ insert_payloads(id) }}
-    from new_job
+    from (
+        select id, payload.*
+        from new_job
+        -- The count of timeouts starts again with the attempts. The other columns are those of new_job.
+        cross join lateral (
+            select {{ kept_payload_columns }}
+            from (
+                select case when new_job.attempt = 0 and new_job.headers ? 'pgbroker.timeouts' then
+                    nullif(new_job.headers - 'pgbroker.timeouts', '{}')
+                else new_job.headers end
+            ) as reset (headers)
+        ) as payload
+    ) as redriven
 )
 select id, state, (select name from pgbroker.queue where queue.id = queue_id), run_group_id
 from inserted;
@@ -190,10 +202,10 @@ select arguments from before;
 -- moves:
 -- locks:   none
 -- index:   job_pkey, job_payload_pkey, archived_job_pkey, job_tag_job
--- The clone of a forwarded task has its own result ID.
+-- The clone of a forwarded task has its own result ID. No clone has timed out.
 select
     (select name from pgbroker.tenant where tenant.id = tenant_id), arguments::text,
-    (headers #- '{pgbroker.task,result_id}')::text,
+    (headers #- '{pgbroker.task,result_id}' #- '{pgbroker.timeouts}')::text,
     (to_jsonb(original) - 'arguments' - 'headers' - 'run_group_id')::text,
     array(select tag from pgbroker.job_tag where job_id = %(id)s::bigint)
 from (

@@ -220,7 +220,7 @@ cross join lateral (
 -- purpose: find jobs that are running long after their timeout, although their lease is still renewed
 -- params:  batch bigint, margin float8 (seconds beyond the timeout)
 -- returns: id, lease_token, attempt, max_attempts, worker_id, queue name, job type name, seconds beyond the timeout,
---          headers (JSON), tenant name, correlation_id, deaths
+--          headers (JSON), tenant name, correlation_id, lapses
 -- moves:
 -- locks:   none
 -- index:   job_running
@@ -232,7 +232,7 @@ select id, lease_token, attempt, max_attempts, worker_id,
     (select headers::text from pgbroker.job_payload where job_payload.job_id = job.id),
     (select name from pgbroker.tenant where tenant.id = job.tenant_id),
     (select correlation_id from pgbroker.job_payload where job_payload.job_id = job.id),
-    deaths
+    lapses
 from pgbroker.job
 where state = {{ job.running }}
   and started_at < pgbroker.clock() - (timeout_seconds + %(margin)s::float8) * interval '1 second'

@@ -34,6 +34,7 @@ from django_pgbroker.store.claim_bounds import (
     send_find_skipped_jobs,
     send_read_pending_jobs,
 )
+from django_pgbroker.store.failures.timeouts import list_retried_timeouts, send_record_timeouts
 from django_pgbroker.store.job_queries import find_job_identity
 from django_pgbroker.store.limits.admission import (
     read_poll_status,
@@ -215,10 +216,13 @@ def run_cycle(  # noqa: PLR0917
     skips_wake = shortcut is Shortcut.SUCCESSORS and bool(freed_keys)
     with nullcontext() if is_one_statement else gateway.pipelined_transaction(meanwhile):
         omitting = session.directory.omitting_successes
-        if results and (omitting or reports or any(each.refusal for each in others)):
+        timeouts = list_retried_timeouts(others)
+        if results and (omitting or reports or timeouts or any(each.refusal for each in others)):
             send_lock_outcomes(gateway, results, omitting)
         if reports:
             progressed = send_record_progress(gateway, reports)
+        if timeouts:
+            send_record_timeouts(gateway, timeouts)
         if successes:
             acknowledged.append(send_acknowledge_successes(gateway, successes))
         if others:

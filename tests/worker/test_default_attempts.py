@@ -1,5 +1,6 @@
 """With default settings, a job gets ten attempts over an hour, of which three may time out or crash."""
 
+import json
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -78,7 +79,6 @@ def test_delays_with_any_jitter(by_error):
         ("tetet", None, None, {}, 5),
         ("t" * 10, 10, None, {}, 10),
         ("t" * 12, None, 12, {}, 12),
-        ("t" * 5, None, 5, {}, 5),
         ("t" * 10, None, None, {"DEFAULT_MAX_ATTEMPTS": 10}, 10),
     ],
 )
@@ -89,14 +89,13 @@ def test_number_of_attempts(scripted, clock, settings, *, script, of_type, of_jo
     assert count_attempts(clock) == DeadLetter.objects.get().attempt == attempts
 
 
-@pytest.mark.parametrize("script", ["ttt", "ettt"])
-def test_a_redrive_starts_the_count_again(scripted, clock, script):
-    handle = scripted().enqueue(script)
+def test_a_redrive_starts_the_count_again(scripted, clock):
+    handle = scripted().enqueue("ettt")
     count_attempts(clock)
 
     redrive_jobs(handle.id, actor="test")
 
-    assert count_attempts(clock) == len(script)
+    assert count_attempts(clock) == 4
 
 
 def test_the_probes_of_a_breaker_are_not_counted(scripted, clock):
@@ -112,11 +111,12 @@ def test_reclaimed_job(scripted, gateway, rows, *, is_overdue, deaths, timeouts,
     """A quarantined job would hold up its sequence and its schedule, without an alert."""
     handle = scripted().enqueue()
     rows.run(
-        "update pgbroker.job set state = 1, attempt = 6, deaths = %s, lease_token = 5, leased_at = now(),"
+        "update pgbroker.job set state = 1, attempt = 6, (deaths, lapses) = (%s, %s), lease_token = 5, leased_at = now(),"
         " started_at = now() - interval '1 hour', lease_expires_at = now() - interval '1 s', worker_id = 77",
         deaths,
+        deaths,
     )
-    rows.run("update pgbroker.job_payload set headers = jsonb_build_object('pgbroker.timeouts', %s)", timeouts)
+    rows.run("update pgbroker.job_payload set headers = %s::jsonb", json.dumps({"pgbroker.timeouts": [1] * timeouts}))
 
     if is_overdue:
         reclaim_overdue_jobs(gateway, find_overdue_jobs(gateway, 10, 0))

@@ -15,8 +15,9 @@ def limit_timeouts(
     # A loss has no error unless it counts as a crash.
     if result.outcome not in (Outcome.TIMED_OUT, Outcome.LOST) or result.error is None or result.next_state.is_finished:
         return result
-    # During the first attempt after a redrive, the header still has the old count.
-    count = min(_count_timeouts(job.headers) + job.deaths + 1, job.attempt)
+    # Maintenance can't write the header. An overdue job's lapses include its earlier reclaims, and its crashes.
+    lost = job.lapses if isinstance(job, OverdueJob) else job.deaths
+    count = min(_count_timeouts(job.headers) + lost + 1, job.attempt)
     if limit is None or count < limit:
         return result
     if result.next_state is JobState.PARKED:
@@ -29,7 +30,6 @@ def _count_timeouts(headers: str | None) -> int:
     if headers is None or TIMEOUTS_HEADER not in headers:
         return 0
     try:
-        count = json.loads(headers)[TIMEOUTS_HEADER]
+        return len(json.loads(headers)[TIMEOUTS_HEADER])
     except (KeyError, TypeError, ValueError, RecursionError):
         return 0
-    return count if type(count) is int else 0
