@@ -111,7 +111,7 @@ def test_reclaimed_job(scripted, gateway, rows, *, is_overdue, deaths, timeouts,
     """A quarantined job would hold up its sequence and its schedule, without an alert."""
     handle = scripted().enqueue()
     rows.run(
-        "update pgbroker.job set state = 1, attempt = 6, (deaths, lapses) = (%s, %s), lease_token = 5, leased_at = now(),"
+        "update pgbroker.job set state = 1, attempt = 6, deaths = %s, lapses = %s, lease_token = 5, leased_at = now(),"
         " started_at = now() - interval '1 hour', lease_expires_at = now() - interval '1 s', worker_id = 77",
         deaths,
         deaths,
