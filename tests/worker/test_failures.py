@@ -262,7 +262,7 @@ def test_show_json_includes_retry_policy_and_delays(declare, broker_database):
 def test_show_lists_retry_delays_per_error_class(declare, broker_database):
     choices = {OSError: Constant(30, jitter=0), KeyError: lambda attempt, error: error.args[0]}
 
-    @declare(retry=ByError(choices), max_attempts=2)
+    @declare(retry=ByError(choices, Constant(1, jitter=0)), max_attempts=2)
     def noop():
         """Do nothing."""
 
