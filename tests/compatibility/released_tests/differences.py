@@ -41,6 +41,9 @@ DIFFERENCES = {
             f"{ROLE_TEST}[settings1-set session authorization pg_monitor]",
             f"{ROLE_TEST}[settings3-set role pg_monitor]",
         ],
+        "A graceful shutdown made a dead letter of a task that can't be repeated.": [
+            "celery_broker/test_processes.py::test_a_task_that_a_shutdown_interrupts_is_not_run_again",
+        ],
         "The ID of a Django task could be guessed.": [
             "django_tasks_backend/test_backend.py::test_a_cancelled_task_has_failed",
             "django_tasks_backend/test_backend.py::test_a_stored_result_equals_the_enqueued_one",
