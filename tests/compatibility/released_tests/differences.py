@@ -44,6 +44,15 @@ DIFFERENCES = {
         "A graceful shutdown made a dead letter of a task that can't be repeated.": [
             "celery_broker/test_processes.py::test_a_task_that_a_shutdown_interrupts_is_not_run_again",
         ],
+        "A short outage used up a job's three default attempts, and a check only mentioned it.": [
+            "django_tasks_backend/test_running.py::test_run_jobs[3-FAILED-async_flaky-False]",
+            "django_tasks_backend/test_running.py::test_run_jobs[3-FAILED-flaky-False]",
+            "django_tasks_backend/test_running.py::test_run_jobs[3-FAILED-flaky-True]",
+            "operations/test_enqueue.py::test_a_job_gets_the_defaults_of_the_settings",
+            "operations/test_enqueue_functions.py::test_the_public_function_stores_the_same_job_as_python[-options0]",
+            "optional_parts/test_commands.py::test_retry_advice_is_only_for_tasks_that_use_our_retries[django]",
+            "worker/test_default_retry.py::test_show_lists_its_delays",
+        ],
         "The ID of a Django task could be guessed.": [
             "django_tasks_backend/test_backend.py::test_a_cancelled_task_has_failed",
             "django_tasks_backend/test_backend.py::test_a_stored_result_equals_the_enqueued_one",
