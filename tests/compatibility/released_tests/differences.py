@@ -52,6 +52,7 @@ DIFFERENCES = {
             "operations/test_enqueue_functions.py::test_the_public_function_stores_the_same_job_as_python[-options0]",
             "optional_parts/test_commands.py::test_retry_advice_is_only_for_tasks_that_use_our_retries[django]",
             "worker/test_default_retry.py::test_show_lists_its_delays",
+            "worker/test_failures.py::test_show_lists_retry_delays_per_error_class",
         ],
         "The ID of a Django task could be guessed.": [
             "django_tasks_backend/test_backend.py::test_a_cancelled_task_has_failed",
