@@ -95,6 +95,7 @@ def filled(request, rows):
     fill(rows)
     rows.run(
         "update pgbroker.job set state = 1, lease_token = id, worker_id = 1 + id %% 5, leased_at = now(),"
+        " started_at = now() - interval '2 h', timeout_seconds = 60,"
         " lease_expires_at = now() + interval '1 h' where id between %s and %s",
         RUNNING + 1, RUNNING + 500,
     )  # fmt: skip
