@@ -24,6 +24,7 @@ class DueJob(NamedTuple):
         jobs: The number of similar jobs among those that were read, including this one.
         ahead: Changes when the jobs ahead of it do. ``None`` if it isn't near the head of its queue.
         is_at_limit: Whether a limit of its queue has no room.
+        has_turns: Whether its queue is fair or has a limit, so that its oldest job needn't be the next to start.
         was_postponed: Whether its last snooze was the worker's decision.
         postponed_for: The ``OutcomeCause``, if that was its last execution.
         returned_at: When its last execution ended, in epoch seconds.
@@ -44,6 +45,7 @@ class DueJob(NamedTuple):
     jobs: int
     ahead: str | None
     is_at_limit: bool
+    has_turns: bool
     was_postponed: bool
     postponed_for: int | None
     returned_at: float | None
@@ -59,7 +61,7 @@ class Watch(NamedTuple):
     Attributes:
         chance_at: When a worker first had the chance to start it, while ``ahead`` was as it is now.
         is_stalled: Stays true while the workers are busy, so that the report doesn't come and go.
-        understood_at: When a process with the code for the job's version last checked.
+        understood_at: When a check last found a worker with the job's version.
         returned_at: As in ``DueJob``. If it changes, the job has run.
     """
 
@@ -72,14 +74,17 @@ class Watch(NamedTuple):
     returned_at: float | None = None
 
 
-def update_watch(watch: Watch | None, job: DueJob, now: datetime, *, had_room: bool, version: int | None) -> Watch:
+def update_watch(
+    watch: Watch | None, job: DueJob, now: datetime, *, had_room: bool, awaits_turn: bool, version: int | None
+) -> Watch:
     """Return the watch after a check.
 
     Args:
         watch: The job's previous watch, or that of a job before it that ended without starting.
         had_room: Whether a worker that can take the job has had room for it.
-        version: The job type's version in this process. Workers with other code run checks of their own, so if none of
-            those knows the job's version either, no amount of room would help.
+        awaits_turn: Whether other jobs of its queue have rightly started instead. Earlier chances then don't count.
+        version: The newest version of the job type among the workers, if it is known. If the job's is newer, no amount
+            of room would help.
     """
     seconds = now.timestamp()
     has_returned = watch is None or job.returned_at != watch.returned_at
@@ -93,6 +98,8 @@ def update_watch(watch: Watch | None, job: DueJob, now: datetime, *, had_room: b
         returned_at=job.returned_at,
     )
     is_too_new = is_newer and seconds - watch.understood_at >= TOLERANCE.total_seconds()
+    if awaits_turn and not (is_too_new or job.postponed_for or watch.is_stalled):
+        return watch._replace(chance_at=None)
     has_chance = (has_returned and job.postponed_for) or ((had_room or is_too_new) and now - job.due_at >= _PICKUP)
     ahead = "" if job.postponed_for else job.ahead
     if watch.is_stalled or not has_chance or ahead is None:

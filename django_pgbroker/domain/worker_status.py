@@ -51,6 +51,7 @@ class LiveWorker(NamedTuple):
     Attributes:
         paused_queues: The queues that would be open if an operator hadn't paused them on this worker.
         restarting_queues: Those that a drain has closed so recently that a new worker is probably on its way.
+        notes: Its full executors, and the results of ``name_throttle()`` and ``describe_code()``.
     """
 
     id: int
@@ -61,7 +62,7 @@ class LiveWorker(NamedTuple):
     job_type_ids: frozenset[int]
     concurrency: int
     running_count: int
-    full_executors: Collection[str]
+    notes: Collection[str]
     heartbeat_at: datetime
     has_maintained: bool
 
@@ -77,10 +78,28 @@ class LiveWorker(NamedTuple):
         return queue in self.paused_queues and job_type_id in self.job_type_ids
 
     def is_throttled(self, job_type_id: int) -> bool:
-        return name_throttle(job_type_id) in self.full_executors
+        return name_throttle(job_type_id) in self.notes
 
     def is_busy(self, executor: str | None) -> bool:
-        return self.running_count >= self.concurrency or executor in self.full_executors
+        return self.running_count >= self.concurrency or executor in self.notes
+
+    def find_version(self, job_type_id: int) -> int | None:
+        """Return its version of a job type, or ``None`` before its first heartbeat or if it runs 0.6.0."""
+        versions = self._read_notes(f"version {job_type_id} ")
+        return int(versions[0]) if versions else 1 if self._read_notes("executors ") else None
+
+    def has_other_executors(self, checksum: int) -> bool:
+        """Return whether it may run a job type in another pool than code with this checksum does."""
+        return any(each != str(checksum) for each in self._read_notes("executors "))
+
+    def _read_notes(self, prefix: str) -> list[str]:
+        return [each.removeprefix(prefix) for each in self.notes if each.startswith(prefix)]
+
+
+def describe_code(executors_checksum: int, versions: Mapping[int, int]) -> list[str]:
+    """Return what a worker lists beside its full executors, so that processes with other code can judge its room."""
+    raised = [f"version {job_type_id} {version}" for job_type_id, version in versions.items() if version > 1]
+    return [f"executors {executors_checksum}", *raised]
 
 
 def name_throttle(job_type_id: int) -> str:

@@ -30,7 +30,7 @@ def list_live_workers(gateway: Gateway | CallerGateway, job_type_ids: Iterable[i
                 job_type_ids=frozenset(type_ids),
                 concurrency=concurrency,
                 running_count=running,
-                full_executors=json.loads(full),
+                notes=json.loads(full),
                 heartbeat_at=heartbeat_at,
                 has_maintained=has_maintained,
             )

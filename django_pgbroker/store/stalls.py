@@ -41,6 +41,7 @@ class Claims(NamedTuple):
     fair_tenant_id: int | None
     jobs: int
     claim_order: datetime | None
+    suspicion: int
 
 
 class Followers(NamedTuple):
@@ -77,6 +78,10 @@ def find_due_jobs(gateway: Gateway | CallerGateway, queues: Collection[str], wat
 
 def summarize_claims(gateway: Gateway | CallerGateway, since: datetime) -> list[Claims]:
     return [Claims(*row) for row in gateway.fetch("summarize_claims", {"bound": _MAX_RUNNING, "since": since})]
+
+
+def find_moving_queues(gateway: Gateway | CallerGateway, since: datetime) -> set[int]:
+    return {queue_id for (queue_id,) in gateway.fetch("find_moving_queues", {"since": since})}
 
 
 def find_unstarted_jobs(gateway: Gateway | CallerGateway, ids: Collection[int]) -> set[int]:

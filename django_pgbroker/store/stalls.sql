@@ -41,7 +41,8 @@ with served as materialized (
                   select room < least(burst, greatest(1, 2 * rate))
                   from ({{ key_usage(array[{{ key_id(own.id, 0, '') }}], true) }}) as usage
               ))
-        ) as is_at_limit
+        ) as is_at_limit,
+        is_fair or exists (select from pgbroker.job_limit where scope = {{ scope.queue }} and target_id = queue.id) as has_turns
     from pgbroker.queue
     where name = any ((select %(queues)s::text[])::text[]) and paused_at is null
       and not exists (select from pgbroker.breaker where state > {{ breaker.closed }} and queue_id = queue.id)
@@ -117,6 +118,7 @@ select
     job.id, state, queue_id, (select name from served where served.id = queue_id), job_type_id,
     (select name from pgbroker.job_type where job_type.id = job_type_id), {{ payload_version }}, attempt, suspicion,
     fair_tenant_id, claim_order, due_at, jobs, ahead::text, (select is_at_limit from served where served.id = queue_id),
+    (select has_turns from served where served.id = queue_id),
     was_postponed, case when was_postponed and last.outcome = {{ outcome.snoozed }} then snooze_cause end,
     date_part('epoch', last.finished_at)
 from chosen
@@ -131,18 +133,33 @@ left join lateral (
 -- name: summarize_claims
 -- purpose: count the jobs that each worker holds, and find how far its recent claims have got in each queue
 -- params:  bound bigint (running rows scanned), since timestamptz
--- returns: worker_id, queue_id, job type name, fair_tenant_id, jobs, the highest claim_order among those claimed since then
+-- returns: worker_id, queue_id, job type name, fair_tenant_id, jobs, the highest claim_order among those claimed since
+--          then, the highest suspicion
 -- moves:
 -- locks:   none
 -- index:   job_running
 select
     worker_id, queue_id, (select name from pgbroker.job_type where job_type.id = job_type_id), fair_tenant_id, count(*),
-    max(claim_order) filter (where leased_at > %(since)s::timestamptz)
+    max(claim_order) filter (where leased_at > %(since)s::timestamptz), max(suspicion)
 from (
-    select worker_id, queue_id, job_type_id, fair_tenant_id, claim_order, leased_at
+    select worker_id, queue_id, job_type_id, fair_tenant_id, claim_order, leased_at, suspicion
     from pgbroker.job where state = {{ job.running }} order by id limit (select %(bound)s::bigint)
 ) as running
 group by worker_id, queue_id, job_type_id, fair_tenant_id;
+
+
+-- name: find_moving_queues
+-- purpose: find the queues in which an attempt has ended since the minute of a given time, within the last hour
+-- params:  since timestamptz
+-- returns: queue_id
+-- moves:
+-- locks:   none
+-- index:   stat_minute_pkey
+select queue_id
+from pgbroker.stat_minute
+where minute >= (select greatest(date_trunc('minute', %(since)s::timestamptz), pgbroker.clock() - interval '1 hour'))
+  and outcome <> {{ outcome.snoozed }}
+group by queue_id;
 
 
 -- name: find_unstarted_jobs

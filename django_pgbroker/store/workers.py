@@ -77,7 +77,7 @@ def record_heartbeat(
         wall_clock: The process's own time in epoch seconds, to detect clock skew.
         registration: The value that was passed to ``register_worker()``.
         claim_p99_seconds: The 99th percentile of recent claim durations, if there were enough claims.
-        full_executors: The executors that have no free slot, and the worker's own rate limits that have no token.
+        full_executors: The executors that have no free slot, and the rest of ``LiveWorker.notes``.
     """
     params = {
         "worker_id": worker_id,

@@ -9,8 +9,9 @@ from django_pgbroker.domain.job_logs import StackCause
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import ClaimedJob, ControlCommands
 from django_pgbroker.domain.stops import STALLED, Stop, StopKind
-from django_pgbroker.domain.worker_status import name_throttle
+from django_pgbroker.domain.worker_status import describe_code, name_throttle
 from django_pgbroker.runtime.db.listener import BREAKERS_CHANGED, read_cancel
+from django_pgbroker.runtime.executors import checksum_executors
 from django_pgbroker.worker.claims import release_matching
 from django_pgbroker.worker.fetching.fetcher import Dispatcher
 from django_pgbroker.worker.handlers.link import find_deadline
@@ -54,6 +55,7 @@ class Controller:
         self._timeouts = timeouts
         self._stacks = stacks
         self._coordinator = coordinator
+        self._executors_checksum = checksum_executors(session.options.settings)
         self._requested: tuple[int | None, frozenset[str]] = (None, frozenset())
         self._size: int | None = None
         self._paused: frozenset[str] = frozenset()
@@ -73,7 +75,8 @@ class Controller:
         now, job_types = time.monotonic(), self._session.directory.job_types
         empty = {name for name, each in self._session.options.throttles.items() if not each.count_tokens(now)}
         throttles = [name_throttle(key) for key, each in job_types.items() if each.name in empty] if empty else []
-        return [*(kind.value for kind in self._dispatcher.full_pools()), *throttles]
+        code = describe_code(self._executors_checksum, {key: each.version for key, each in job_types.items()})
+        return [*(kind.value for kind in self._dispatcher.full_pools()), *throttles, *code]
 
     def on_notification(self, payload: str | None) -> None:
         """Wake a queue's pollers. For a cancellation or a breaker change, send a heartbeat to fetch the details."""

@@ -44,7 +44,8 @@ class Fleet:
         if old := self.processes.get(name):
             old.terminate()
             old.wait(90)
-        command = "django pgbroker_worker --queues default,reports --concurrency 3 --exclude-types *task,celery.*"
+        command = "django pgbroker_worker --queues default,reports --concurrency 3 --child-processes 1"
+        command += " --exclude-types *task,celery.*"
         command = f"celery -A fleet.celery worker -c 2 -n {name}@test" if name.startswith("c") else command
         new = Worker.objects.filter(pk__gt=max(self.worker_ids.values(), default=0), queues__has_key="default")
         self.processes[name] = self.shop(name, code).start(command)

@@ -1,4 +1,4 @@
-"""Six real workers with default settings, in real time. Set ``DRILL_RELEASE=0.5.0`` to see that release fail."""
+"""Real workers with default settings, in real time. Set ``DRILL_RELEASE=0.5.0`` to see that release fail."""
 
 import os
 import random
@@ -10,7 +10,7 @@ from itertools import pairwise
 
 import pytest
 
-from django_pgbroker import JobState
+from django_pgbroker import JobState, enqueue_many, set_limit
 from django_pgbroker.models import ArchivedJob, Job, Schedule, ScheduleRun
 from tests.compatibility.release import RELEASES, find_release
 from tests.fixtures.schedules import Schedules
@@ -26,11 +26,15 @@ LOAD_SECONDS = 380
 GUARANTEE_SECONDS = 600
 
 
+@pytest.fixture(autouse=True)
+def choose_release(fleet):
+    if release := os.environ.get("DRILL_RELEASE"):
+        fleet.package = find_release(RELEASES[release])
+
+
 class Drill:
     def __init__(self, fleet):
         self.fleet, self.draw = fleet, random.Random(SEED)
-        if release := os.environ.get("DRILL_RELEASE"):
-            fleet.package = find_release(RELEASES[release])
         for name in self.draw.sample(OURS + CELERYS, 6):
             fleet.start(name)
         self.schedules = Schedules(fleet.rows)
@@ -122,12 +126,43 @@ def test_with_faults_every_job_finishes_or_is_reported(fleet):
     assert list(failed) in ([], ["task"], ["task", "task"])
 
 
-def test_without_faults_nothing_is_reported(fleet):
-    drill = Drill(fleet)
-    longest_gap = drill.end_load()
-
+def assert_all_complete_quietly(fleet):
     assert wait_for_none(Job.objects.all, time.monotonic() + 120) == set()
-    print(f"{ArchivedJob.objects.count()} jobs, {longest_gap=}")  # noqa: T201
     assert set(ArchivedJob.objects.values_list("state", flat=True)) == {JobState.COMPLETED}
     assert fleet.mail == ""
     assert not any("queue.stalled" in each.output for each in fleet.processes.values())
+
+
+def test_without_faults_nothing_is_reported(fleet):
+    longest_gap = Drill(fleet).end_load()
+
+    assert_all_complete_quietly(fleet)
+    print(f"{ArchivedJob.objects.count()} jobs, {longest_gap=}")  # noqa: T201
+
+
+def test_a_deploy_is_not_reported(fleet):
+    """The only new worker runs a long job. A new version with another executor and a new type wait for it."""
+    for name in ("p1", "p2"):
+        fleet.start(name)
+    fleet.start("p1", code=2)
+    fleet.shop(code=2).run(f"fleet.deploy {LOAD_SECONDS}")
+    time.sleep(LOAD_SECONDS - 30)
+
+    assert Job.objects.count() == 3
+    assert_all_complete_quietly(fleet)
+
+
+def test_fair_and_limited_queues_are_not_reported(fleet, declare):
+    """A tenant with a low weight has the oldest jobs, and most slots are free."""
+    queues = {"default": {"fair": True}, "reports": {"fair": True, "concurrency": 1}}
+    fleet.settings = {"QUEUES": queues, "TENANTS": {"*": {"weight": 1}, "large": {"weight": 10_000}}}
+    for name in ("p1", "p2"):
+        fleet.start(name)
+    set_limit("queue:default", rate=3, per=1, actor="drill")
+    report = declare("report")(lambda seconds: None)
+    for tenant, count in (("small", 5), ("large", LOAD_SECONDS * 3)):
+        enqueue_many([report.using(queue=queue, tenant=tenant).s(0.33) for queue in queues for _ in range(count)])
+    time.sleep(LOAD_SECONDS - 30)
+
+    assert set(Job.objects.filter(tenant__name="small").values_list("queue__name", flat=True)) == set(queues)
+    assert_all_complete_quietly(fleet)

@@ -50,6 +50,7 @@ STATEMENTS = [
     ("count_pending_types", {"batch": BATCH}, 2 * BATCH),
     ("find_due_jobs", {"queues": "{default}", "head": BATCH, "bound": BATCH, "watched": "{5,900}"}, 4 * BATCH),
     ("summarize_claims", {"bound": BATCH, "since": "2020-01-01T00:00:00+00:00"}, BATCH),
+    ("find_moving_queues", {"since": "2020-01-01T00:00:00+00:00"}, BATCH),
     ("find_unstarted_jobs", {"ids": MIXED_IDS, "seconds": 60.0}, 2 * BATCH),
     ("describe_followers", {"id": 5, "bound": BATCH}, 2 * BATCH),
     ("find_interrupted_jobs", {"least": 0, "bound": BATCH}, 500 + 2 * BATCH),

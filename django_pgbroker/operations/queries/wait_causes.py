@@ -1,5 +1,6 @@
 """Find out why a live job is not running."""
 
+import math
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from enum import StrEnum, auto
@@ -86,9 +87,12 @@ def find_wait_causes(job: LiveJob, known: Sequence[WaitCause], live: Sequence[Li
     elif serving and not claiming:
         is_paused = any(each.has_paused(job.queue, job.job_type_id) for each in serving)
         causes.append(WaitCause.WORKERS_PAUSED if is_paused else WaitCause.TYPE_NOT_SERVED)
-    # Workers don't record their payload versions, so this process's code stands in for theirs.
-    if (job_type := registry.find(job.job_type)) and (job.version or 1) > job_type.version:
+    # This process's code stands in for that of workers that don't record their versions, or aren't running.
+    own = job_type.version if (job_type := registry.find(job.job_type)) else math.inf
+    versions = {each.id: each.find_version(job.job_type_id) or own for each in claiming}
+    if (job.version or 1) > max(versions.values(), default=own):
         causes.append(WaitCause.NEWER_VERSION)
+    claiming = [each for each in claiming if versions[each.id] >= (job.version or 1)]
     causes += [*known, *_find_own_causes(job, is_explained=bool(known))]
     return list(dict.fromkeys(causes)) or [_explain_due_job(job, claiming)]
 

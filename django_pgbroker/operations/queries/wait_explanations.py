@@ -41,10 +41,7 @@ _TEXTS = {
         _START_WORKER,
     ),
     WaitCause.NEWER_VERSION: (
-        gettext_noop(
-            "The job was enqueued by newer code than this. Only a worker with that code can run it. Deploy that code, "
-            "or cancel the job."
-        ),
+        gettext_noop("The job was enqueued by newer code than its workers have. Deploy that code, or cancel the job."),
         "",
     ),
     WaitCause.DEPENDENCIES: (gettext_noop("Its dependencies have not all finished."), ""),

@@ -1,16 +1,14 @@
 """Compare the due jobs with the last check. Maintenance stores each check, and every report starts from that."""
 
-from collections import Counter, defaultdict
 from collections.abc import Sequence
 from datetime import datetime
 from typing import NamedTuple
 
-from django_pgbroker.domain.alerts.rules import TOLERANCE
-from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.stalls import DueJob, Watch, update_watch
-from django_pgbroker.domain.states import JobState, OutcomeCause
+from django_pgbroker.domain.states import OutcomeCause
 from django_pgbroker.domain.worker_status import LiveWorker
-from django_pgbroker.operations.queries.wait_causes import LiveJob, WaitCause, find_executor, find_wait_causes
+from django_pgbroker.operations.queries.wait_causes import LiveJob, WaitCause, find_wait_causes
+from django_pgbroker.operations.stalls.room import Room
 from django_pgbroker.registry import registry
 from django_pgbroker.store import stalls
 from django_pgbroker.store.gateway import CallerGateway, Gateway
@@ -66,13 +64,19 @@ def _check(
     if not jobs:
         return watches, []
     workers = list_live_workers(gateway, {job.job_type_id for job in jobs})
-    room = _Room(stalls.summarize_claims(gateway, before.checked_at), now)
-    do_workers_check = any(each.has_maintained for each in workers)  # A reaper's code says nothing about theirs.
+    moving = stalls.find_moving_queues(gateway, before.checked_at) if any(job.has_turns for job in jobs) else set()
+    room = Room(stalls.summarize_claims(gateway, before.checked_at), moving, now)
     for job in jobs:
         # Without such a worker, the job is paused or has an alert of its own.
         if able := [each for each in workers if each.can_take(job.queue, job.job_type_id)]:
-            version = known.version if do_workers_check and (known := registry.find(job.job_type)) else None
-            watch = update_watch(watches.get(job.key), job, now, had_room=room.existed(job, able), version=version)
+            watch = update_watch(
+                watches.get(job.key),
+                job,
+                now,
+                had_room=room.existed(job, able),
+                awaits_turn=room.went_to_others(job, able),
+                version=_find_newest_version(job, able),
+            )
             watches[job.key] = watch
             if watch.is_stalled:
                 seconds, causes = now.timestamp() - watch.due_at, _find_causes(job, able, now)
@@ -99,46 +103,13 @@ def _keep_unstarted(
     }
 
 
-class _Room:
-    """Decides whether a worker has had room for a job since the last check."""
-
-    def __init__(self, claims: Sequence[stalls.Claims], now: datetime) -> None:
-        self._now = now
-        self._held: Counter[int] = Counter()
-        self._by_queue: dict[int, list[stalls.Claims]] = defaultdict(list)
-        for each in claims:
-            self._held[each.worker_id] += each.jobs
-            self._by_queue[each.queue_id].append(each)
-
-    def existed(self, job: DueJob, workers: Sequence[LiveWorker]) -> bool:
-        executor = find_executor(job.job_type, job.queue)
-        workers = [each for each in workers if not each.is_throttled(job.job_type_id)]
-        has_room = not job.is_at_limit and any(self._has_room(each, executor) for each in workers)
-        return has_room or self._is_overtaken(job, {each.id for each in workers})
-
-    def _has_room(self, worker: LiveWorker, executor: str | None) -> bool:
-        if worker.is_busy(executor) or (executor is None and any(map(worker.is_busy, ExecutorKind))):
-            return False
-        if self._now - worker.heartbeat_at >= TOLERANCE:  # One heartbeat must not count as both readings.
-            return False
-        return self._held[worker.id] <= worker.running_count  # Otherwise it has prefetched, or claimed more since.
-
-    def _is_overtaken(self, job: DueJob, worker_ids: set[int]) -> bool:
-        """Workers that are always busy have still had room if they have claimed a job from behind this one."""
-        return job.state == JobState.PENDING and any(
-            each.claim_order is not None
-            and each.claim_order > job.claim_order
-            and each.worker_id in worker_ids
-            and each.fair_tenant_id == job.fair_tenant_id
-            and _identify_poller(each.job_type, job.queue) == _identify_poller(job.job_type, job.queue)
-            for each in self._by_queue[job.queue_id]
-        )
-
-
-def _identify_poller(job_type: str, queue: str) -> object:
-    """Jobs are only claimed in order within one executor, and each chunked job type is claimed apart."""
-    known = registry.find(job_type)
-    return (job_type,) if known is None or known.chunk else find_executor(job_type, queue)
+def _find_newest_version(job: DueJob, workers: Sequence[LiveWorker]) -> int | None:
+    """For workers that don't record their versions, use this process's. Those with other code run their own checks."""
+    versions = [each.find_version(job.job_type_id) for each in workers]
+    known = registry.find(job.job_type)
+    if None in versions and not (known and any(each.has_maintained for each in workers)):
+        return None  # A reaper's code says nothing about theirs.
+    return max(each or (known.version if known else 1) for each in versions)
 
 
 def _find_causes(job: DueJob, workers: Sequence[LiveWorker], now: datetime) -> list[str]:

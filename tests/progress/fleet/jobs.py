@@ -1,4 +1,4 @@
-"""The jobs and tasks. Version 0 of the code lacks an argument, and version 2 raises a job's version."""
+"""The jobs and tasks. Version 0 of the code lacks an argument, and version 2 changes and adds job types."""
 
 import asyncio
 import os
@@ -24,6 +24,10 @@ tick = job("tick")(work)
 limited = job("limited", concurrency=1)(work)
 report = job("report", queue="reports")(work)
 charge = job("charge", sequence_key="account", **({"version": 2, "upcasters": {1: dict}} if CODE == 2 else {}))(work)
+new_render = {"version": 2, "upcasters": {1: dict}, "executor": "process"}
+render = job("render", timeout=900, **(new_render if CODE == 2 else {}))(work)
+if CODE == 2:
+    welcome = job("welcome", executor="process")(work)
 notify = job("notify")(work if CODE else lambda: None)
 task = app.task(name="task")(work)
 late_task = app.task(name="late_task", acks_late=True)(work)
