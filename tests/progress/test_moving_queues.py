@@ -42,7 +42,7 @@ def keep_claiming(rows, worker_id, job_type=TYPE):
 
 
 def test_a_worker_records_its_code(site, rows, declare, start):
-    site.configure({"LEASE_SECONDS": 2})
+    site.configure({"HEARTBEAT_SECONDS": 0.5})
     declare(TYPE, version=3, upcasters={1: dict, 2: dict})(lambda: None)
     declare(OTHER)(lambda: None)
     start()
