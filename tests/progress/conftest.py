@@ -21,7 +21,7 @@ __all__ = ["declare", "gate", "gateway", "rows", "site", "start"]
 class Fleet:
     def __init__(self, rows, folder, cleanup):
         self.rows, self.folder, self._cleanup = rows, folder, cleanup
-        self.package, self.settings = ROOT, {}
+        self.package, self.settings, self.queues = ROOT, {}, "default,reports"
         self.processes, self.worker_ids, self._roles = {}, {}, {}
         shutil.copytree(Path(__file__).parent / "fleet", folder / "fleet")
         (folder / "mail").touch()
@@ -44,7 +44,7 @@ class Fleet:
         if old := self.processes.get(name):
             old.terminate()
             old.wait(90)
-        command = "django pgbroker_worker --queues default,reports --concurrency 3 --child-processes 1"
+        command = f"django pgbroker_worker --queues {self.queues} --concurrency 3 --child-processes 1"
         command += " --exclude-types *task,celery.*"
         command = f"celery -A fleet.celery worker -c 2 -n {name}@test" if name.startswith("c") else command
         new = Worker.objects.filter(pk__gt=max(self.worker_ids.values(), default=0), queues__has_key="default")

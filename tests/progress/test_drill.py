@@ -140,29 +140,25 @@ def test_without_faults_nothing_is_reported(fleet):
     print(f"{ArchivedJob.objects.count()} jobs, {longest_gap=}")  # noqa: T201
 
 
-def test_a_deploy_is_not_reported(fleet):
-    """The only new worker runs a long job. A new version with another executor and a new type wait for it."""
+def test_a_deploy_and_fair_limited_queues_are_not_reported(fleet, declare):
+    """Old jobs wait beside free slots, for two reasons.
+
+    In ``default``, the only new worker runs a long job. A new type and a new version with another executor wait for it.
+    In the other queues, a tenant with a low weight has the oldest jobs.
+    """
+    fair = {"reports": {"fair": True, "concurrency": 1}, "bills": {"fair": True}}
+    fleet.queues += ",bills"
+    fleet.settings = {"QUEUES": {"default": {}, **fair}, "TENANTS": {"*": {"weight": 1}, "large": {"weight": 10_000}}}
     for name in ("p1", "p2"):
         fleet.start(name)
     fleet.start("p1", code=2)
-    fleet.shop(code=2).run(f"fleet.deploy {LOAD_SECONDS}")
-    time.sleep(LOAD_SECONDS - 30)
-
-    assert Job.objects.count() == 3
-    assert_all_complete_quietly(fleet)
-
-
-def test_fair_and_limited_queues_are_not_reported(fleet, declare):
-    """A tenant with a low weight has the oldest jobs, and most slots are free."""
-    queues = {"default": {"fair": True}, "reports": {"fair": True, "concurrency": 1}}
-    fleet.settings = {"QUEUES": queues, "TENANTS": {"*": {"weight": 1}, "large": {"weight": 10_000}}}
-    for name in ("p1", "p2"):
-        fleet.start(name)
-    set_limit("queue:default", rate=3, per=1, actor="drill")
+    set_limit("queue:bills", rate=3, per=1, actor="drill")
     report = declare("report")(lambda seconds: None)
-    for tenant, count in (("small", 5), ("large", LOAD_SECONDS * 3)):
-        enqueue_many([report.using(queue=queue, tenant=tenant).s(0.33) for queue in queues for _ in range(count)])
-    time.sleep(LOAD_SECONDS - 30)
+    fleet.shop(code=2).run(f"fleet.deploy {LOAD_SECONDS}")
+    tenants = ["small"] * 5 + ["large"] * LOAD_SECONDS * 3
+    enqueue_many([report.using(queue=queue, tenant=tenant).s(0.33) for tenant in tenants for queue in fair])
+    time.sleep(LOAD_SECONDS - 40)
 
-    assert set(Job.objects.filter(tenant__name="small").values_list("queue__name", flat=True)) == set(queues)
+    assert Job.objects.filter(queue__name="default").count() == 3
+    assert set(Job.objects.filter(tenant__name="small").values_list("queue__name", flat=True)) == set(fair)
     assert_all_complete_quietly(fleet)
