@@ -11,7 +11,7 @@ from tests.fixtures.server import embedded_binaries
 #: Taken from the working tree: the package, this drill, and the fixtures that must follow the package's internals.
 CURRENT = """
 django_pgbroker pytest_pgbroker tests/compatibility tests/fixtures tests/maintenance/connections.py
-tests/worker/workers.py tests/celery_recording/conftest.py
+tests/worker/workers.py tests/celery_recording/conftest.py tests/database_configurations/project/__main__.py
 """
 
 #: Private packages whose modules were in the parent package in a release, where its fixtures still import them.
