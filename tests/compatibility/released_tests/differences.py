@@ -54,6 +54,9 @@ DIFFERENCES = {
             "worker/test_default_retry.py::test_show_lists_its_delays",
             "worker/test_failures.py::test_show_lists_retry_delays_per_error_class",
         ],
+        "A plain worker left most queues unserved, and only warned of it.": [
+            "worker_processes/test_supervisor_report.py::test_a_supervisor_reports_once_and_child_processes_log_their_jobs",
+        ],
         "The ID of a Django task could be guessed.": [
             "django_tasks_backend/test_backend.py::test_a_cancelled_task_has_failed",
             "django_tasks_backend/test_backend.py::test_a_stored_result_equals_the_enqueued_one",
