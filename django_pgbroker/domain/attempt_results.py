@@ -240,9 +240,9 @@ def decide_after_child_death(
     return _with_policy_delay(lost, claim.attempt, retry_policy, random.random)
 
 
-def release(claim: ClaimedJob, cause: OutcomeCause = OutcomeCause.OTHER) -> AttemptResult:
+def release(claim: ClaimedJob) -> AttemptResult:
     """Return the result for a job that never started. It returns to its queue as if it had not been claimed."""
-    return AttemptResult(claim.id, claim.lease_token, Outcome.RELEASED, JobState.PENDING, cause=cause)
+    return AttemptResult(claim.id, claim.lease_token, Outcome.RELEASED, JobState.PENDING)
 
 
 def interrupt(claim: ClaimedJob, reason: str, limit: int | None = None) -> AttemptResult:

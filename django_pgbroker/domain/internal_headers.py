@@ -30,9 +30,6 @@ FORWARD_HEADER = "pgbroker.forward"
 #: The upcast arguments for limits, keyed by the job's version. The SQL fragment ``limit_arguments`` reads it.
 UPCAST_HEADER = "pgbroker.upcast"
 
-#: The database that a postponed job waits for, and how often its current attempt has run and waited.
-REFUSAL_HEADER = "pgbroker.refusal"
-
 #: The Sentry trace that the job was enqueued in.
 SENTRY_TRACE_HEADER = "pgbroker.sentry_trace"
 
@@ -46,7 +43,6 @@ SCOPE_HEADER = "pgbroker.tenants"
 INTERNAL_HEADERS = frozenset(
     {
         FORWARD_HEADER,
-        REFUSAL_HEADER,
         RETRY_HEADER,
         SCHEDULE_HEADER,
         SENTRY_CHECK_IN_HEADER,

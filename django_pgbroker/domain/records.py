@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from django_pgbroker.domain.names import DEFAULT_TENANT
-from django_pgbroker.domain.refusals import DatabaseRefusal
 from django_pgbroker.domain.states import JobState, Outcome, OutcomeCause
 
 
@@ -109,7 +108,6 @@ class AttemptResult(NamedTuple):
     reason: str | None = None
     is_recorded: bool = False
     cause: OutcomeCause = OutcomeCause.OTHER
-    refusal: DatabaseRefusal | None = None
 
 
 class AckReport(NamedTuple):

@@ -85,8 +85,6 @@ class OutcomeCause(IntEnum):
     REFUSED_REPEAT = 5
     #: The handler raised ``Cancel``.
     CANCELLED_BY_HANDLER = 6
-    #: An at-most-once job was released because its start could not be committed.
-    START_NOT_RECORDED = 7
     #: The job only passed its task on to another broker. The statistics count the task's outcome instead.
     HANDED_OVER = 8
 

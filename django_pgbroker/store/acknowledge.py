@@ -7,7 +7,6 @@ from typing import Any
 
 import psycopg
 
-from django_pgbroker.domain.internal_headers import REFUSAL_HEADER
 from django_pgbroker.domain.records import AckReport, AttemptResult, ErrorRecord
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.arrays import array_of_booleans, array_of_integers, array_of_numbers, array_of_texts
@@ -41,17 +40,6 @@ def send_acknowledge_jobs(
             "spared": array_of_integers(spared),
         },
     )
-
-
-def send_refusals(gateway: Gateway, results: Sequence[AttemptResult]) -> None:
-    """Store what postponed jobs wait for. Send this before their acknowledgement, in its transaction."""
-    rows = [
-        (each.job_id, each.lease_token, each.refusal.header) for each in results if each.refusal and each.refusal.header
-    ]
-    if rows:
-        ids, tokens, headers = zip(*sorted(rows), strict=True)
-        claims = {"ids": array_of_integers(ids), "tokens": array_of_integers(tokens)}
-        gateway.send("set_job_headers", {**claims, "name": REFUSAL_HEADER, "headers": array_of_texts(headers)})
 
 
 def send_acknowledge_successes(gateway: Gateway, results: Sequence[AttemptResult]) -> psycopg.Cursor[Any]:

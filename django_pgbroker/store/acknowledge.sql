@@ -26,8 +26,7 @@ and lease_token not in (select unnest({{ passed('pgbroker.skipped_tokens', bigin
 -- locks:   job rows by id, skipping locked rows; then only this worker's statistics rows
 -- index:   job_pkey
 -- A job whose cancellation was requested is cancelled, whatever its next state would have been.
--- Waiting for an encryption key, a deploy or a connection doesn't count against the job's snoozes. A job that waits
--- for a connection has started, so is_tracked keeps a duplicate from replacing its arguments.
+-- Waiting for an encryption key or a deploy doesn't count against the job's snoozes.
 -- Reclaiming an overdue job counts as a lapse, so that the next worker can refuse to repeat an at-most-once job.
 -- A job whose next state is parked is quarantined on the fingerprint of its error.
 -- Run group deltas and dependency updates are only appended here, and processed later.
@@ -187,9 +186,8 @@ returned as (
         snoozes = snoozes + (
             (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.snoozed }}
             and (%(causes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])]
-                not in ({{ outcome_cause.missing_key }}, {{ outcome_cause.argument_mismatch }}, {{ outcome_cause.no_connection }})
+                not in ({{ outcome_cause.missing_key }}, {{ outcome_cause.argument_mismatch }})
         )::int,
-        is_tracked = is_tracked or (%(causes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome_cause.no_connection }},
         snooze_cause = case
             when (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.snoozed }} then
                 (%(causes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])]
@@ -418,16 +416,3 @@ unlogged as (
     delete from pgbroker.job_log where job_id = any (array(select id from omitted))
 )
 select set_config('pgbroker.without_history', array(select id from omitted)::text, true) is null;
-
-
--- name: set_job_headers
--- purpose: set one header of running jobs, just before they are acknowledged
--- params:  ids bigint[] (sorted), tokens bigint[], headers text[] (JSON, by the same position), name text
--- returns: nothing
--- moves:
--- locks:   the jobs, skipping locked ones as acknowledge_jobs does, and their payloads
--- index:   job_running, job_payload_pkey
-update pgbroker.job_payload
-set headers = coalesce(headers, '{}')
-    || jsonb_build_object(%(name)s::text, (%(headers)s::text[])[width_bucket(job_id, %(ids)s::bigint[])]::jsonb)
-where job_id = any (array(select id from pgbroker.job where {{ can_acknowledge }} order by id for update skip locked));

@@ -148,7 +148,9 @@ claimed as (
 where {{ hand_over(
     array(select id from eligible where is_limited order by rank),
     %(batch)s::bigint - (select count(*) from claimed),
-    %(begin)s::bigint - (select count(*) from claimed where started_at is not null or suspicion > 0),
+    %(begin)s::bigint - (
+        select count(*) from claimed where suspicion > 0 or id = any (array(select id from ranked where rank <= %(begin)s::bigint))
+    ),
     (select jobs from left_behind)
 ) }}
   and (select set_config('pgbroker.first_orders', ($1)::text, true)) is not null

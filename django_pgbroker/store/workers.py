@@ -52,11 +52,21 @@ def register_worker(
 
 
 def set_worker_queues(
-    gateway: Gateway, worker_id: int, registration: str | None, queues: Mapping[str, int], job_type_ids: Iterable[int]
+    gateway: Gateway,
+    worker_id: int,
+    registration: str | None,
+    queues: Mapping[str, int],
+    job_type_ids: Iterable[int],
+    *,
+    at_most_once_type_ids: Iterable[int] = (),
 ) -> bool:
     """Store a worker's queues, their weights and its job types. Return ``False`` if its row is missing or locked."""
     params = {"worker_id": worker_id, "registration": registration, "queues": json.dumps(queues)}
-    return bool(gateway.execute("set_worker_queues", {**params, "job_type_ids": array_of_integers(job_type_ids)}))
+    types = {
+        "job_type_ids": array_of_integers(job_type_ids),
+        "at_most_once_type_ids": array_of_integers(at_most_once_type_ids),
+    }
+    return bool(gateway.execute("set_worker_queues", {**params, **types}))
 
 
 def record_heartbeat(

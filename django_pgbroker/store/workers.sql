@@ -24,13 +24,15 @@ returning id, extract(epoch from pgbroker.clock())::float8;
 
 -- name: set_worker_queues
 -- purpose: record the queues and job types that a worker now serves
--- params:  worker_id bigint, registration text, queues text (JSON: name to weight), job_type_ids bigint[]
+-- params:  worker_id bigint, registration text, queues text (JSON: name to weight), job_type_ids bigint[],
+--          at_most_once_type_ids bigint[]
 -- returns: nothing; no row is changed if the worker's row is missing or locked
 -- moves:
 -- locks:   the worker's row, skipped if it is locked
 -- index:   worker_pkey
 update pgbroker.worker
-set queues = %(queues)s::jsonb, job_type_ids = %(job_type_ids)s::bigint[]
+set queues = %(queues)s::jsonb, job_type_ids = %(job_type_ids)s::bigint[],
+    at_most_once_type_ids = %(at_most_once_type_ids)s::bigint[]
 where id = (select id from pgbroker.worker where id = %(worker_id)s::bigint for no key update skip locked)
   and {{ is_registered }};
 

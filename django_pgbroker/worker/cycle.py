@@ -17,7 +17,6 @@ from django_pgbroker.store.acknowledge import (
     send_acknowledge_jobs,
     send_acknowledge_successes,
     send_lock_outcomes,
-    send_refusals,
 )
 from django_pgbroker.store.atomic_jobs import send_count_completed_jobs
 from django_pgbroker.store.claim import (
@@ -217,7 +216,7 @@ def run_cycle(  # noqa: PLR0917
     with nullcontext() if is_one_statement else gateway.pipelined_transaction(meanwhile):
         omitting = session.directory.omitting_successes
         timeouts = list_retried_timeouts(others)
-        if results and (omitting or reports or timeouts or any(each.refusal for each in others)):
+        if results and (omitting or reports or timeouts):
             send_lock_outcomes(gateway, results, omitting)
         if reports:
             progressed = send_record_progress(gateway, reports)
@@ -226,7 +225,6 @@ def run_cycle(  # noqa: PLR0917
         if successes:
             acknowledged.append(send_acknowledge_successes(gateway, successes))
         if others:
-            send_refusals(gateway, others)
             acknowledged.append(send_acknowledge_jobs(gateway, others))
         if recorded:
             send_count_completed_jobs(gateway, recorded)

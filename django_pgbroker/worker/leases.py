@@ -212,7 +212,9 @@ class LeaseKeeper:
         claims = self._state.heartbeats.leave_out_stalled(self._state.in_flight.claims)
         if not claims:
             return
-        report = renew_leases(gateway, claims, owner.running_ids(), self._lease_seconds)
+        once = self._session.directory.at_most_once_type_ids  # Only their slots know whether these have started.
+        started = owner.running_ids() - {claim.id for claim in claims if claim.job_type_id in once}
+        report = renew_leases(gateway, claims, started, self._lease_seconds)
         if not (report.stale or report.cancelled):
             return
         for claim in claims:

@@ -218,7 +218,12 @@ class Session:
             if self._skipped:
                 type_ids = type_ids.union(*map(self._find_runnable, self.directory.queues.values()))
             self._has_unrecorded_queues = not set_worker_queues(
-                self.gateway, self.worker_id, self.registration, weights, sorted(type_ids)
+                self.gateway,
+                self.worker_id,
+                self.registration,
+                weights,
+                sorted(type_ids),
+                at_most_once_type_ids=self.directory.at_most_once_type_ids,
             )
 
     def ping(self) -> None:
@@ -320,7 +325,7 @@ def open_session(options: WorkerOptions, opened: WorkerConnections | None = None
             concurrency=sum(options.capacity_of(kind) for kind in {poller.kind for poller in pollers}),
             heartbeat_seconds=options.settings.heartbeat_seconds,
             is_celery=options.is_celery,
-            at_most_once_type_ids=[type_id for type_id, each in directory.job_types.items() if each.at_most_once],
+            at_most_once_type_ids=directory.at_most_once_type_ids,
         )
 
     worker_id, epoch_seconds = register(gateway)

@@ -5,7 +5,7 @@ import os
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from pathlib import Path
 
@@ -240,7 +240,8 @@ class Recycler:
         self._max_memory = None if max_memory_mb is None else max_memory_mb * _MEBIBYTE
         self._max_hung = max_hung
         self._lock = threading.Lock()
-        self._started = 0
+        #: With ``max_jobs``, the fencing tokens of the handlers that have started.
+        self._started: set[int] = set()
         self._finished = 0
         self._memory_checked_at = 0.0
         #: Why the process is being replaced, once that is decided.
@@ -249,24 +250,21 @@ class Recycler:
     @property
     def is_exhausted(self) -> bool:
         """Whether ``max_jobs`` handlers have started."""
-        return self._max_jobs is not None and self._started >= self._max_jobs
+        return self._max_jobs is not None and len(self._started) >= self._max_jobs
 
-    def may_begin(self) -> bool:
+    def may_begin(self, lease_token: int) -> bool:
         """Count a handler that is about to start. Return ``False`` if it would exceed ``max_jobs``."""
         if self._max_jobs is None:
             return True
         with self._lock:
-            if self._started >= self._max_jobs:
-                return False
-            self._started += 1
-            return True
+            if not self.is_exhausted:
+                self._started.add(lease_token)
+            return lease_token in self._started
 
-    def record_finished(self, count: int, *, unstarted: int = 0) -> None:
-        """``unstarted`` of these jobs only waited for their database. A new process might not be able to log in."""
-        self._finished += count - unstarted
-        if unstarted and self._max_jobs is not None:
-            with self._lock:
-                self._started -= unstarted
+    def record_finished(self, count: int, released: Collection[int] = ()) -> None:
+        """``released`` has the fencing tokens of other jobs, which didn't start after all."""
+        self._finished += count
+        self._started.difference_update(released)
 
     def check(self, hung_count: int, *, is_idle: bool) -> bool:
         """Return ``True``, once, when a limit is reached."""
@@ -277,7 +275,7 @@ class Recycler:
             telemetry.error("worker.too_many_hung", message, hung=hung_count)
             self.reason = counted(hung_count, "hung handler")
         elif self.is_exhausted and is_idle:
-            self.reason = f"{counted(self._started, 'job')} run"
+            self.reason = f"{counted(len(self._started), 'job')} run"
         elif self._max_memory is not None and self._finished:
             self.reason = self._check_memory()
         if self.reason is None:

@@ -22,6 +22,7 @@ from django_pgbroker.runtime.db.notifier import notify_workers
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.store.claim import ManualRunStatus, claim_one_job, find_job_status, promote_one_job
+from django_pgbroker.store.leases import record_starts
 from django_pgbroker.worker.control import WorkerLink
 from django_pgbroker.worker.cycle import run_cycle_safely
 from django_pgbroker.worker.handlers.events import send_outcome_signals
@@ -127,6 +128,7 @@ class SingleRun:
                     f"Job {self._job_id} has version {claim.version}, but this code has version {known}. Run it with "
                     "newer code."
                 )
+            record_starts(gateway, [claim], (), self._options.settings.lease_seconds)
         self._state.in_flight.add([claim])
         return claim
 

@@ -13,6 +13,7 @@ from django_pgbroker.worker.breakers import BreakerState
 from django_pgbroker.worker.claim_stats import ClaimStats
 from django_pgbroker.worker.claims import InFlightJobs
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, StopRequests
+from django_pgbroker.worker.handlers.logins import ClaimPause
 from django_pgbroker.worker.handlers.progress import ProgressBuffer
 from django_pgbroker.worker.logs import LogBuffer
 
@@ -90,6 +91,10 @@ class WorkerState:
     @cached_property
     def logs(self) -> LogBuffer:
         return LogBuffer(self.in_flight.find)
+
+    @cached_property
+    def pause(self) -> ClaimPause:
+        return ClaimPause(self.inbox.wake)
 
     def attach(self, directory: Directory) -> None:
         """Provide the names for log events, once the worker has registered."""

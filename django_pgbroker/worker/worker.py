@@ -10,7 +10,7 @@ import psycopg
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
-from django_pgbroker.domain.states import JobState, Outcome, OutcomeCause
+from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.runtime.db.connections import is_out_of_connections
 from django_pgbroker.runtime.db.forks import protect_forks
 from django_pgbroker.runtime.db.network_timeouts import add_network_timeouts
@@ -304,7 +304,13 @@ class Worker:
 
     def _work_once(self, session: Session) -> None:
         self.health.record_iteration()
-        deadlines = (self._run_groups.seconds_left, self._drain.seconds_left or None, self._coordinator.seconds_left)
+        pause = self._state.pause
+        deadlines = (
+            self._run_groups.seconds_left,
+            self._drain.seconds_left or None,
+            self._coordinator.seconds_left,
+            pause.seconds_left,
+        )
         with session.connections.idle():
             results, wakes = self._pacer.wait(
                 has_claims=bool(self._found), may_claim=self._may_claim(), deadlines=deadlines
@@ -323,6 +329,10 @@ class Worker:
                 self._dispatch_claims()
                 self._suspects.release_waiting()
                 self._drain.step(is_busy=self._pacer.is_busy)
+            if pause.is_requested:
+                self._dispatch_claims()
+                release_waiting(self._pools, self._state.in_flight)
+                pause.begin()
             if self._keeper.should_give_up(is_running=bool(self._pools.running_ids())):
                 self.stopping.request_drain()
             self._state.logs.save(session.gateway)
@@ -434,7 +444,7 @@ class Worker:
     def _may_claim(self) -> bool:
         is_exiting = self.stopping.drain.is_set() or self._recycler.is_exhausted
         can_renew = not (self._keeper.is_renewal_overdue or self._keeper.lacks_connection or self._outage.is_borrowing)
-        return can_renew and not (is_exiting or self._suspects.is_exclusive)
+        return can_renew and not (is_exiting or self._suspects.is_exclusive or self._state.pause.seconds_left)
 
     def _advance_suspects(self, session: Session) -> None:
         """Start the suspects that can run. Poll again when some start or end, because the last poll skipped jobs."""
@@ -459,10 +469,8 @@ class Worker:
         completed = Outcome.COMPLETED
         unusual = [(each, claim) for each, claim in finished if each.outcome is not completed or claim.run_group_id]
         self._run_groups.record(unusual, report.parents_to_retry)
-        self._recycler.record_finished(
-            len(finished) - sum(result.outcome is Outcome.RELEASED for result, _ in unusual),
-            unstarted=sum(not result.refusal.has_started for result, _ in unusual if result.refusal),
-        )
+        released = [result.lease_token for result, _ in unusual if result.outcome is Outcome.RELEASED]
+        self._recycler.record_finished(len(finished) - len(released), released)
         if self.options.is_burst:
             self.leftovers.record(result for result, _ in finished)
         send_outcome_signals(
@@ -475,8 +483,6 @@ class Worker:
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         self._state.stops.forget_all(claim.lease_token for _, claim in finished)
         for result, claim in unusual:
-            if result.cause is OutcomeCause.START_NOT_RECORDED:
-                self._dispatcher.stop_prefetching()  # A claim into a free slot records the start itself.
             if result.next_state < JobState.COMPLETED:
                 session.expect(claim.queue_id, now + result.delay_seconds)
             if result.next_state is JobState.PENDING:
@@ -514,13 +520,16 @@ class Worker:
         """Return whether a job may start. Called by the pools, from their threads, just before each handler."""
         if (
             self._outage.is_active
+            or self._state.pause.is_requested
             or self._keeper.is_renewal_overdue
             or self._state.in_flight.is_lost(claim.lease_token)
             or not self._dispatcher.may_begin(claim)
         ):
             return False
         return (
-            self._controller.may_begin(claim) and self._state.breakers.may_begin(claim) and self._recycler.may_begin()
+            self._controller.may_begin(claim)
+            and self._state.breakers.may_begin(claim)
+            and self._recycler.may_begin(claim.lease_token)
         )
 
     def _sync_breakers(self, found: Sequence[PollResult]) -> None:

@@ -68,24 +68,6 @@ def test_a_task_sends_its_successors_after_a_soft_limit_interrupts_a_query(site,
     site.wait_for("linked")
 
 
-@pytest.mark.expects_errors("OperationalError")
-def test_tasks_wait_after_one_has_failed_to_log_in(site):
-    user, password = f"pgbroker_{token_hex(6)}", token_hex(8)
-    run_sql(f"create role {user} superuser login password '{password}'")
-    try:
-        worker = site.start(database={**database_of_this_run(), "USER": user, "PASSWORD": password})
-        site.call("add", 1, 1)
-        run_sql(f"alter role {user} nologin")
-        results = [site.send("query", "select 1") for _ in range(4)]
-        wait_until(lambda: worker.has_logged("celery.delivery_failed"), "the worker says why it waits")
-        run_sql(f"alter role {user} login")
-        assert [final_state(each) for each in results[1:]] == [JobState.COMPLETED] * 3
-        worker.send(signal.SIGTERM)
-        assert worker.wait() == 0
-    finally:
-        run_sql(f"reassign owned by {user} to current_user; drop role {user}")
-
-
 @pytest.fixture
 def limited(site):
     """The settings of a role that connection limits apply to."""
@@ -97,20 +79,6 @@ def limited(site):
     statuses = {worker.wait() for worker in site.workers}
     run_sql(f"reassign owned by {user} to current_user; drop role {user}")
     assert statuses == {0}
-
-
-@pytest.mark.expects_errors("OperationalError")
-def test_tasks_keep_running_on_a_full_server_after_the_shared_connection_is_lost(site, limited):
-    site.start(database=limited)
-    site.call("add", 1, 1)
-    run_sql(f"alter role {limited['USER']} connection limit 0")
-    run_sql(f"""
-        select pg_terminate_backend(pid, 60000) from pg_stat_activity
-        where usename = '{limited["USER"]}' and starts_with(application_name, 'pgbroker listener')
-    """)
-    assert final_state(site.send("query", "select 1")) is JobState.DEAD
-    results = [site.send("add", 1, number) for number in range(20)]
-    assert {final_state(each) for each in results} == {JobState.COMPLETED}
 
 
 def test_a_task_on_our_worker_says_that_it_waits_for_a_connection(site, limited):

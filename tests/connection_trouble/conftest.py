@@ -12,9 +12,8 @@ __all__ = ["app", "site"]
 
 @pytest.fixture
 def start_workers(site):
-    once = ["thread_once", "process_once", "async_once", "other_once", "long_once", "chunk_once"]
-    others = ["eager", "free", "in_full_pool", "added_alias", "own_thread"]
-    for name in ["thread", "process", "async", "atomic", "chunk", *once, *others]:
+    once = ["thread_once", "process_once", "async_once", "chunk_once"]
+    for name in ["thread", "process", "async", "atomic", "chunk", *once, "free", "in_full_pool"]:
         job(f"trouble.{name}")(lambda **_: None)  # This process only enqueues them.
 
     def start(*queues, slots=1, pool="prefork", **settings):

@@ -12,7 +12,7 @@ import psycopg
 import pytest
 from asgiref.sync import ThreadSensitiveContext, sync_to_async
 from django.core.mail.backends.locmem import EmailBackend
-from django.db import DatabaseError, connection, connections, transaction
+from django.db import connection, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.sqlite3.base import DatabaseWrapper as SQLiteWrapper
 from django.test import Client, override_settings
@@ -20,8 +20,6 @@ from django.test import Client, override_settings
 from django_pgbroker.runtime import django_internals as internals
 from django_pgbroker.runtime.db.bounded_connection import BoundedConnection
 from django_pgbroker.runtime.db.connections import open_connection
-from django_pgbroker.runtime.db.refusals import find_refusal
-from django_pgbroker.store.errors import wrapping_database_errors
 from django_pgbroker.store.gateway import _has_standard_cursor, read_results
 from django_pgbroker.testing.savepoints import simulate_autocommit
 from django_pgbroker.worker.handlers import hygiene
@@ -196,13 +194,3 @@ def test_the_test_runner_marks_a_serialized_database():
     from django.test.utils import setup_databases
 
     assert "._test_serialized_contents = " in getsource(setup_databases) + getsource(BaseDatabaseCreation)
-
-
-def test_a_traceback_shows_the_alias_that_failed(transactional_db):
-    wrapper = connections["default"].copy()
-    wrapper.settings_dict |= {"USER": "no such role", "OPTIONS": {"application_name": "audit"}}
-    with pytest.raises(DatabaseError) as login:
-        wrapper.ensure_connection()
-    with pytest.raises(DatabaseError) as write, wrapping_database_errors("write"):
-        connection.cursor().execute("do 'begin raise disk_full; end'")
-    assert [find_refusal(each.value)[:2] for each in (login, write)] == [("default", "login"), ("default", "write")]

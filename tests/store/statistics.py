@@ -180,7 +180,6 @@ def make_params(tables: Tables, held: list[ClaimedJob], done: list[ClaimedJob]) 
             "succeeded": array_of_booleans(True for _ in each),
         },
         "omit_history": {},
-        "set_job_headers": {"ids": ids, "tokens": tokens, "name": "a", "headers": array_of_texts("1" for _ in each)},
         "release_dependents": {"ids": array_of_integers(sorted(claim.id for claim in done)), "most": 2_000},
         "renew_leases": {
             "ids": ids, "tokens": tokens, "begun": array_of_booleans(True for _ in each), "lease_seconds": 60.0,

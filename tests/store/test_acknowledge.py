@@ -4,9 +4,8 @@ from datetime import datetime
 
 import pytest
 
-from django_pgbroker.domain.refusals import DatabaseRefusal, Refused
 from django_pgbroker.domain.states import UNCOUNTED_OUTCOMES, JobState, Outcome
-from django_pgbroker.store.acknowledge import acknowledge_jobs, send_refusals
+from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.leases import reclaim_jobs, renew_leases
 from tests.store.jobs import ERROR, OUTCOMES, completed, result
 
@@ -215,18 +214,3 @@ def test_finished_at_is_time_of_acknowledgement(gateway, job_rows):
     acknowledge_jobs(gateway, [completed(claim)])
     after = job_rows.rows.one("select clock_timestamp()")
     assert before <= datetime.fromisoformat(job_rows.archived(claim.id)["finished_at"]) <= after
-
-
-def test_a_refusal_is_only_stored_for_a_held_claim_and_waits_for_no_lock(gateway, other_gateway, job_rows):
-    job_rows.fill(3)
-    held, stale, locked = job_rows.claim(gateway, 3)
-    job_rows.rows.run("""update pgbroker.job_payload set headers = '{"own": 1}'""")
-    refusal = DatabaseRefusal("default", Refused.LOGIN, "refused", header="7")
-    claims = [locked, stale._replace(lease_token=0), held]
-
-    with other_gateway.transaction():
-        other_gateway.connection.execute("select from pgbroker.job where id = %s for update", [locked.id])
-        send_refusals(gateway, [completed(each)._replace(refusal=refusal) for each in claims])
-
-    headers = dict(gateway.connection.execute("select job_id, headers from pgbroker.job_payload").fetchall())
-    assert headers == {held.id: {"own": 1, "pgbroker.refusal": 7}, stale.id: {"own": 1}, locked.id: {"own": 1}}

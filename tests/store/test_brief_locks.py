@@ -6,7 +6,6 @@ from itertools import count
 import pytest
 
 from django_pgbroker.domain.progress import Progress, ProgressReport
-from django_pgbroker.domain.refusals import DatabaseRefusal, Refused
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.leases import renew_leases
 from django_pgbroker.store.progress import find_steps, record_step
@@ -94,9 +93,3 @@ def test_an_outcome_that_cannot_be_stored_loses_no_progress(session, job_rows, c
     acknowledge(results, [ProgressReport(each.id, each.lease_token, Progress(3, 3, "sent")) for each in claims])
     assert [job_rows.archived(each.id)["progress"] for each in claims] == [{"done": 3, "total": 3, "stage": "sent"}] * 2
     assert [find_steps(session.gateway, each.id) for each in claims] == [{}, {}]
-
-
-def test_a_postponed_job_has_its_refusal(job_rows, claims, acknowledge):
-    refusal = DatabaseRefusal("default", Refused.LOGIN, "refused", header="7")
-    acknowledge([result(each, Outcome.SNOOZED, JobState.SCHEDULED, refusal=refusal) for each in claims])
-    assert job_rows.rows.one("select jsonb_agg(headers) from pgbroker.job_payload") == [{"pgbroker.refusal": 7}] * 2

@@ -31,7 +31,7 @@ def environment(request, django_db_setup, django_db_blocker) -> Iterator[PlanEnv
 
 
 @pytest.mark.parametrize("mode", ["custom", "generic"])
-@pytest.mark.parametrize("name", [*NAMES, "set_job_headers"])
+@pytest.mark.parametrize("name", NAMES)
 def test_statement_uses_its_index_and_reads_only_its_batch(environment, name, mode):
     plan = environment.explain(environment.internal, name, mode)
 

@@ -3,7 +3,7 @@
 from unittest.mock import Mock
 
 import pytest
-from django.db import OperationalError, connection
+from django.db import connection
 
 from django_pgbroker import CircuitBreaker, ConfigurationError, Retry, Snooze, cancel_job, redrive_jobs
 from django_pgbroker.domain.attempt_results import REASON_LIMIT, release
@@ -15,11 +15,10 @@ from django_pgbroker.maintenance.reclaim import OverdueJobMonitor, Reclaimer
 from django_pgbroker.models import ArchivedJob, Job
 from django_pgbroker.operations.failures.retry_preview import preview_retries
 from django_pgbroker.registry import JobType, registry
-from django_pgbroker.runtime.db import refusals
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.store.claim import claim_one_job
 from django_pgbroker.testing import run_jobs
-from django_pgbroker.worker.handlers import executor, postponing
+from django_pgbroker.worker.handlers import executor
 from django_pgbroker.worker.pools.process.pool import ProcessPool
 from tests.maintenance.waiting import wait_until
 from tests.worker.claims import make_claim
@@ -123,20 +122,6 @@ def test_job_whose_arguments_fail_to_load_is_retried(declare, monkeypatch):
     monkeypatch.setattr(executor, "load_watched", Mock(side_effect=[OSError("storage is down"), {}]))
     declare("tests.once", **ONCE)(lambda: None).enqueue()
     assert [run.state for run in run_jobs(raise_errors=False)] == [JobState.PENDING, JobState.COMPLETED]
-
-
-@pytest.mark.django_db
-@pytest.mark.parametrize(("retry_on", "state"), [((), JobState.DEAD), (OperationalError, JobState.SCHEDULED)])
-def test_handler_without_a_connection_is_not_postponed(declare, monkeypatch, retry_on, state):
-    monkeypatch.setattr(refusals, "is_out_of_connections", lambda error: True)
-    monkeypatch.setattr(postponing, "_PAUSE_SECONDS", 0)
-
-    @declare(retry_on=retry_on, **ONCE)
-    def refused():
-        raise OperationalError
-
-    refused.enqueue()
-    assert [run.state for run in run_jobs(raise_errors=False)] == [state]
 
 
 @pytest.mark.django_db

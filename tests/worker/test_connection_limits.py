@@ -2,8 +2,9 @@
 
 import asyncio
 import threading
+import time
 from collections import Counter
-from contextlib import ExitStack, nullcontext
+from contextlib import nullcontext
 from dataclasses import replace
 from datetime import timedelta
 from functools import wraps
@@ -13,21 +14,17 @@ from unittest.mock import Mock
 
 import psycopg
 import pytest
-from django.db import OperationalError, connection, connections, transaction
+from django.db import connection, transaction
 from django.db.backends.postgresql.base import DatabaseWrapper
-from django.db.backends.signals import connection_created
 
-from django_pgbroker import Discard, current_job, run_jobs_now
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Execution, Job, Queue, Worker
 from django_pgbroker.runtime.db import notifier
 from django_pgbroker.runtime.db.listener import Listener
-from django_pgbroker.runtime.running_job import running_claim
 from django_pgbroker.service.assembly import WorkerService
 from django_pgbroker.worker import recovery
 from django_pgbroker.worker.connection_budget import fit_connections
-from django_pgbroker.worker.handlers import hygiene, postponing
-from django_pgbroker.worker.handlers.outages import Outage
+from django_pgbroker.worker.handlers import hygiene, logins
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from django_pgbroker.worker.shutdown import RECYCLED
 from django_pgbroker.worker.worker import Worker as RunningWorker
@@ -315,73 +312,6 @@ def test_two_workers_run_maintenance_and_another_takes_over(declare, opened, sta
     wait_until(lambda: opened.names.count("maintenance") == 3, "a worker with other job types runs it too")
 
 
-@pytest.fixture
-def connect_as_full_role(rows, monkeypatch):
-    """Return a function that connects as a role without connections, and a function that lifts its limit."""
-    monkeypatch.setattr(postponing, "_PAUSE_SECONDS", 0.01)
-    monkeypatch.setattr(postponing, "_MIN_DELAY_SECONDS", 0.05)
-    name = f"pgbroker_{token_hex(6)}"
-    rows.run(f"create role {name} login connection limit 0")
-
-    def connect():
-        wrapper = connections["default"].copy()
-        wrapper.settings_dict["USER"] = name
-        wrapper.ensure_connection()
-        wrapper.close()
-
-    yield connect, lambda: rows.run(f"alter role {name} connection limit -1")
-    rows.run(f"drop role {name}")
-
-
-def test_refused_django_connection_costs_no_attempt_and_no_snooze(declare, start, connect_as_full_role, caplog):
-    connect, lift_limit = connect_as_full_role
-    options = {"max_attempts": 1, "max_snoozes": 1}
-
-    @declare(**options)
-    def wrapped():
-        try:
-            connect()
-        except OperationalError as error:
-            raise RuntimeError("Could not load the order.") from error
-
-    @declare(**options)
-    async def on_a_loop():
-        async with asyncio.TaskGroup() as group:
-            group.create_task(asyncio.to_thread(connect))
-
-    plain = declare("tests.plain", **options)(connect)
-    atomic = declare("tests.atomic", atomic=True, **options)(connect)
-    handles = [each.enqueue() for each in (plain, wrapped, atomic, on_a_loop)]
-    start(concurrency=3)
-    for handle in handles:
-        waits = Execution.objects.filter(job_id=handle.id, outcome=Outcome.SNOOZED)
-        wait_until(lambda waits=waits: waits.count() >= 2, "the job has waited twice")
-    assert set(Job.objects.values_list("snoozes", "is_tracked")) == {(0, True)}
-    lift_limit()
-    wait_until(lambda: not Job.objects.exists(), "the jobs finish")
-    assert {handle.status() for handle in handles} == {JobState.COMPLETED}
-    assert "job.connection_unavailable" in caplog.text
-
-
-def test_other_errors_and_directives_still_count(declare, run_until_empty, connect_as_full_role):
-    connect, _ = connect_as_full_role
-
-    @declare(max_attempts=1)
-    def fail(how):
-        if how == "another service":
-            raise ConnectionError("too many connections")
-        if how == "another database error":
-            raise OperationalError("connection refused")
-        try:
-            connect()
-        except OperationalError as error:
-            raise Discard from error
-
-    handles = [fail.enqueue(how) for how in ("another service", "another database error", "discard")]
-    run_until_empty()
-    assert {handle.status() for handle in handles} == {JobState.DEAD}
-
-
 def test_query_log_is_reset_between_jobs_with_debug(declare, run_until_empty, settings):
     settings.DEBUG = True
 
@@ -398,8 +328,7 @@ def test_query_log_is_reset_between_jobs_with_debug(declare, run_until_empty, se
 @pytest.fixture
 def refuse_logins(rows, monkeypatch):
     """Return a function that makes the server refuse or accept the logins of handlers, which use their own role."""
-    monkeypatch.setattr(postponing, "_PAUSE_SECONDS", 0.01)
-    monkeypatch.setattr(postponing, "_MIN_DELAY_SECONDS", 0.05)
+    monkeypatch.setattr(logins, "REST_SECONDS", 0.01)
     name, connect = f"pgbroker_{token_hex(6)}", DatabaseWrapper.get_new_connection
     rows.run(f"create role {name} superuser login")
 
@@ -413,111 +342,35 @@ def refuse_logins(rows, monkeypatch):
     rows.run(f"drop role {name}")
 
 
-@pytest.mark.parametrize("at_most_once", [False, True])
-def test_jobs_wait_while_their_login_is_refused(declare, refuse_logins, start, caplog, at_most_once):
-    """A job that must not run twice can't wait once it has started, so the first of those fails."""
-
-    @declare(at_most_once=at_most_once, max_attempts=1)
-    def count():
-        return Queue.objects.count()
-
+def test_a_failed_login_uses_an_attempt_unless_it_is_the_last(declare, refuse_logins, start, caplog):
+    count = declare("tests.count", max_attempts=2)(Queue.objects.all().count)
     start(concurrency=1)
     wait_until(Worker.objects.exists, "the worker has started")
     refuse_logins(True)
 
-    handles = [count.enqueue() for _ in range(4)]
-    waits = Execution.objects.filter(job_id=handles[-1].id, outcome=Outcome.SNOOZED)
-    wait_until(waits.exists, "the last job has waited")
+    handle = count.enqueue()
+    wait_until(lambda: "job.connection_unavailable" in caplog.text, "the second attempt waits")
     refuse_logins(False)
 
-    wait_until(lambda: not Job.objects.exists(), "the jobs finish")
-    first = JobState.DEAD if at_most_once else JobState.COMPLETED
-    assert [handle.status() for handle in handles] == [first, *[JobState.COMPLETED] * 3]
-    assert "job.connection_unavailable" in caplog.text
+    wait_until(lambda: handle.status().is_finished, "the job finishes")
+    outcomes = Execution.objects.order_by("attempt").values_list("outcome", flat=True)
+    assert [*outcomes] == [Outcome.FAILED, Outcome.COMPLETED]
 
 
-def test_jobs_that_wait_without_starting_do_not_count_towards_max_jobs(declare, refuse_logins, start):
+def test_jobs_that_wait_do_not_count_towards_max_jobs(declare, refuse_logins, start):
     count = declare("tests.count", max_attempts=1)(lambda: Queue.objects.count())  # noqa: PLW0108
-    running = start(concurrency=1, max_jobs=4)
+    running = start(concurrency=1, max_jobs=2)
     wait_until(Worker.objects.exists, "the worker has started")
     refuse_logins(True)
 
-    handles = [count.enqueue() for _ in range(3)]
-    wait_until(lambda: Execution.objects.count() > 10, "the jobs have waited more often than max_jobs")
+    handles = [count.enqueue() for _ in range(2)]
+    wait_until(lambda: Job.objects.filter(state=JobState.RUNNING).exists(), "a job is claimed")
+    before = run_sql("select last_value from pgbroker.lease_token_seq")[0][0]
+    wait_until(lambda: run_sql("select last_value from pgbroker.lease_token_seq")[0][0] > before + (3 << 20), "claims")
     refuse_logins(False)
 
     assert running.join() == RECYCLED
     assert {handle.status() for handle in handles} == {JobState.COMPLETED}
-
-
-@pytest.mark.parametrize(
-    "how",
-    [
-        "unknown database",
-        "invalid copy",
-        "switched",
-        "own write",
-        "enqueue",
-        "read-only session",
-        "closed",
-        "receiver",
-        "unrelated error",
-    ],
-)
-def test_a_handlers_own_failure_is_not_waited_for(declare, start, refuse_logins, how):
-    successor = declare("tests.successor", queue="other")(lambda: None)
-    successor.enqueue().cancel()
-
-    changes = {"unknown database": {"NAME": "misspelled"}, "invalid copy": {"OPTIONS": {"isolation_level": "none"}}}
-
-    def receive(**_):
-        if current_job():
-            raise OperationalError
-
-    @declare(max_attempts=1)
-    def run():
-        if how in changes:
-            wrapper = connections["default"].copy()
-            wrapper.settings_dict |= changes[how]
-            wrapper.ensure_connection()
-        if how == "unrelated error":
-            refuse_logins(True)
-            try:
-                connection.ensure_connection()
-            except OperationalError:
-                int("no number")
-        if how == "read-only session":
-            run_sql("set default_transaction_read_only = on")
-        with ExitStack() as cleanup:
-            if how == "receiver":
-                connection_created.connect(receive)
-                cleanup.callback(connection_created.disconnect, receive)
-            if how == "switched":
-                cleanup.callback(setattr, connection, "settings_dict", connection.settings_dict)
-                connection.settings_dict = {**connection.settings_dict, "NAME": "former customer"}
-            if how == "closed":
-                cleanup.callback(connection.close)
-            with transaction.atomic():
-                run_sql("set transaction read only")
-                Queue.objects.update(is_paused=False) if how == "own write" else successor.enqueue()
-
-    executions = Execution.objects.filter(job_id=run.enqueue().id)
-    start()
-    wait_until(executions.exists, "the job has run")
-    assert executions.first().outcome == Outcome.FAILED
-
-
-def test_repeats_slow_down_on_any_worker_while_the_test_succeeds(declare, start, connect_as_full_role, monkeypatch):
-    monkeypatch.setattr(postponing, "_MIN_DELAY_SECONDS", 1000)
-    monkeypatch.setattr(postponing, "_MAX_REPEAT_DELAY_SECONDS", 20_000)
-    handle = declare("tests.refused", max_attempts=1)(connect_as_full_role[0]).enqueue()
-    for runs, longest in enumerate([1000, 3000, 9000, 20_000], 1):
-        running = start()
-        wait_until(lambda runs=runs: Execution.objects.count() == runs, "the job has run")
-        running.drain()
-        delay = Job.objects.get().available_at - Execution.objects.latest("finished_at").finished_at
-        assert longest / 2 - 1 <= delay.total_seconds() <= longest + 1
-        run_jobs_now(handle.id, actor="ada")
 
 
 def test_a_slot_with_a_connection_keeps_running_jobs_on_a_full_server(declare, opened, start, gate):
@@ -531,42 +384,24 @@ def test_a_slot_with_a_connection_keeps_running_jobs_on_a_full_server(declare, o
     gate.wait_until_arrived()
     opened.refused = ("handler",)
     handles += [count.enqueue() for _ in range(20)]
-    wait_until(Execution.objects.filter(outcome=Outcome.SNOOZED).exists, "the other slot is refused")
+    wait_until(lambda: opened.refusals, "the other slot is refused")
     gate.open()
-    wait_until(lambda: sum(each.status() is JobState.COMPLETED for each in handles) > 5, "jobs complete")
+    wait_until(lambda: all(each.status() is JobState.COMPLETED for each in handles), "the jobs complete")
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-def test_a_test_that_outlasts_the_timeout_costs_no_attempt(declare, start, refuse_logins, monkeypatch, is_async):
+def test_a_slow_login_does_not_count_towards_the_timeout(declare, start, opened, monkeypatch, is_async):
     async def acount():
         await Queue.objects.acount()
 
-    count = declare("tests.count", max_attempts=1, timeout=3)(acount if is_async else Queue.objects.all().count)
-    start(concurrency=1)
-    wait_until(Worker.objects.exists, "the worker has started")
-    refuse_logins(True)
-    with monkeypatch.context() as patch:
-        patch.setattr(Outage, "test", lambda _: wait_until(lambda: False, "the job times out"))
-        handle = count.enqueue()
-        wait_until(lambda: Execution.objects.count() > 1 or handle.status().is_finished, "the test was stopped")
-    refuse_logins(False)
-    wait_until(lambda: handle.status().is_finished, "the job finishes")
-    assert handle.status() is JobState.COMPLETED
-
-
-def test_a_login_that_is_always_slower_than_the_timeout_uses_the_attempts(declare, start, opened, monkeypatch):
-    count = declare("tests.count", max_attempts=2, timeout=1)(Queue.objects.all().count)
+    count = declare("tests.count", max_attempts=1, timeout=2)(acount if is_async else Queue.objects.all().count)
     start(concurrency=1)
     wait_for_heartbeat()
     connect = opened.connect
-
-    def connect_slowly(*args):
-        wait_until(lambda: not running_claim.get(), "the job times out")
-        return connect(*args)
-
-    monkeypatch.setattr(opened, "connect", connect_slowly)
+    monkeypatch.setattr(opened, "connect", lambda *args: time.sleep(2.5) or connect(*args))
     handle = count.enqueue()
-    wait_until(lambda: handle.status() is JobState.DEAD, "the job is a dead letter")
+    wait_until(lambda: handle.status().is_finished, "the job finishes")
+    assert handle.status() is JobState.COMPLETED
 
 
 def test_a_worker_changes_its_queues_although_the_server_has_no_other_connection(declare, opened, start, monkeypatch):

@@ -1,9 +1,10 @@
 """A worker commits the start of an at-most-once job before its handler runs."""
 
 import asyncio
+import itertools
 import threading
 from contextlib import nullcontext
-from unittest.mock import Mock
+from unittest.mock import DEFAULT, Mock
 
 import psycopg
 import pytest
@@ -46,7 +47,6 @@ class Recorder(starts.StartRecorder):
 def recorder(monkeypatch):
     recorder = Recorder()
     monkeypatch.setattr(starts, "record_starts", recorder.run_statement)
-    monkeypatch.setattr(starts, "_WAIT_SECONDS", 60)
     recorder.start()
     yield recorder
     recorder.is_open.set()
@@ -79,13 +79,6 @@ def test_waiting_slots_share_a_statement_with_their_successes(recorder):
 
     assert asyncio.run(main()) == [[prefetched(number)] for number in (1, 2, 3)]
     assert recorder.statements == [({1}, set()), ({2, 3}, {8})]
-
-
-@pytest.mark.parametrize("mode", ["sync", "async"])
-def test_a_job_does_not_start_without_its_commit(recorder, monkeypatch, mode):
-    monkeypatch.setattr(starts, "_WAIT_SECONDS", 0.01)
-    claimed_into_a_slot = prefetched(2)._replace(has_begun=True)
-    assert record(recorder, mode, [prefetched(1), claimed_into_a_slot]) == [claimed_into_a_slot]
 
 
 @pytest.mark.parametrize("mode", ["sync", "async"])
@@ -135,7 +128,10 @@ def test_other_jobs_record_no_start(declare, run_until_empty, monkeypatch, mode)
 
 def test_jobs_whose_start_fails_are_claimed_again_and_run_once(declare, run_until_empty, monkeypatch):
     runs = []
-    monkeypatch.setattr(starts, "record_starts", statement := Mock(side_effect=psycopg.OperationalError))
+    failures = [psycopg.OperationalError] * 3
+    statement = Mock(wraps=starts.record_starts, side_effect=itertools.chain(failures, itertools.repeat(DEFAULT)))
+    monkeypatch.setattr(starts, "record_starts", statement)
+    monkeypatch.setattr(starts, "REST_SECONDS", 0)
     ids = declare_jobs(declare, "thread", runs.append, at_most_once=True)
 
     run_until_empty()

@@ -8,24 +8,37 @@ from typing import Any
 from billiard.einfo import ExceptionWithTraceback
 from billiard.exceptions import Terminated
 from celery import states
-from celery.exceptions import Ignore, Reject, TaskRevokedError, TimeLimitExceeded, WorkerLostError
+from celery.exceptions import (
+    Ignore,
+    Reject,
+    SoftTimeLimitExceeded,
+    TaskRevokedError,
+    TimeLimitExceeded,
+    WorkerLostError,
+)
 from celery.worker import state as worker_state
-from django.db import DEFAULT_DB_ALIAS, Error
 
 from django_pgbroker.contrib.celery.consumer.link import Finished
 from django_pgbroker.contrib.celery.consumer.prefork import PreforkTask, Whereabouts
+from django_pgbroker.contrib.celery.consumer.slots import NotStarted, dispatched_start
+from django_pgbroker.contrib.celery.consumer.tickets import Start
 from django_pgbroker.contrib.celery.hidden_arguments import list_request_texts
 from django_pgbroker.contrib.celery.names import job_type_name
 from django_pgbroker.contrib.celery.receivers import REPORT, describe_failure
 from django_pgbroker.contrib.celery.reporting import find_state, read_context
 from django_pgbroker.domain.attempt_results import TIMED_OUT, WORKER_LOST, record_without_exception
-from django_pgbroker.domain.failures.tracebacks import quote_error
 from django_pgbroker.domain.redaction import Secrets
-from django_pgbroker.domain.refusals import EVERY_JOB_TYPE, DatabaseRefusal, Refused
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.runtime.redaction import redact_log_records, redacting
 
 _WRAPPED = ("execute_using_pool", "terminate", "on_success", "on_failure", "on_timeout", "on_reject")
+
+_LOSSES = (Terminated, WorkerLostError, TimeLimitExceeded, SoftTimeLimitExceeded, SystemExit, KeyboardInterrupt)
+_RELEASED = Finished.of(Outcome.RELEASED, JobState.PENDING)._replace(is_reported=False)
+
+
+def _unwrap(info: Any) -> Any:
+    return info.exception.exc if isinstance(info.exception, ExceptionWithTraceback) else info.exception
 
 
 def _list_texts(request: Any) -> Iterator[str]:
@@ -38,8 +51,9 @@ def _list_texts(request: Any) -> Iterator[str]:
 class Attempt:
     """Wraps the methods of one request, which Celery reads after it has sent ``task_received``."""
 
-    def __init__(self, request: Any, report: Callable[[Finished], None]) -> None:
+    def __init__(self, request: Any, report: Callable[[Finished], None], start: Start | None = None) -> None:
         self.request = request
+        self._start = start
         #: Whether the pool has got the task, so that it may have started.
         self.is_dispatched = False
         #: If set, this is the outcome. Celery then stores no state, because another worker may be running the task.
@@ -56,6 +70,7 @@ class Attempt:
         """If an exception escapes from Celery's tracer, a pool in this process calls nothing back."""
         self.is_dispatched = True
         redact_log_records()  # At the level DEBUG, the pool logs the message.
+        token = dispatched_start.set(self._start)
         try:
             with redacting(self._secrets):
                 running = self._celerys["execute_using_pool"](pool, **options)
@@ -64,6 +79,8 @@ class Attempt:
         except Exception as error:
             self._on_exit(error)
             raise
+        finally:
+            dispatched_start.reset(token)
         if future := getattr(running, "f", None):
             future.add_done_callback(self._on_thread_done)
         elif pool.is_green:
@@ -99,7 +116,7 @@ class Attempt:
             self._is_requeued |= bool(self.request.task.acks_late)
             self._on_exit(WorkerLostError("Celery's pool lost the task without reporting its outcome."))
         else:
-            self._finish(lambda: Finished.of(Outcome.RELEASED, JobState.PENDING)._replace(is_reported=False))
+            self._finish(lambda: _RELEASED)
 
     def terminate(self, *args: Any, **options: Any) -> None:
         """The pool can report the task's end before Celery sends ``task_revoked``."""
@@ -110,13 +127,18 @@ class Attempt:
         """Celery calls this for failures too. Its pools with threads pass an ``ExceptionInfo`` if the task exits."""
         if not isinstance(returned, tuple):
             return self.on_failure(returned)
+        if isinstance(returned, NotStarted):
+            self.given_up = _RELEASED._replace(lacks_connection=returned.lacks_connection)
         return self._call("on_success", lambda: self._read_return(*returned), returned, **options)
 
     def on_failure(self, exc_info: Any, *args: Any, **options: Any) -> None:
+        self._release_if_unstarted(_unwrap(exc_info))
         self._call("on_failure", lambda: self._read_failure(exc_info), exc_info, *args, **options)
 
     def on_timeout(self, soft: bool, timeout: float) -> None:
         """The pool prefork passes the arguments by keyword. After a hard limit, it calls ``on_failure()`` first."""
+        if not soft:
+            self._release_if_unstarted(TimeLimitExceeded(timeout))
         self._call("on_timeout", None if soft else lambda: self._read_error(TimeLimitExceeded(timeout)), soft, timeout)
 
     def on_reject(self, logger: Any, errors: Any, requeue: bool = False) -> None:
@@ -130,7 +152,13 @@ class Attempt:
         else:
             self._on_exit(future.exception())
 
+    def _release_if_unstarted(self, error: BaseException) -> None:
+        """A task that has lost its slot before its start returns to its queue, and Celery stores no failure."""
+        if isinstance(error, _LOSSES) and not self._is_revoked and self._start and self._start.ticket.withdraw():
+            self.given_up = _RELEASED._replace(lacks_connection=isinstance(error, TimeLimitExceeded))
+
     def _on_exit(self, error: BaseException) -> None:
+        self._release_if_unstarted(error)
         self._is_requeued |= isinstance(error, Reject) and bool(error.requeue and self.request.task.acks_late)
         self._finish(lambda: self._read_error(error)._replace(is_reported=False))
 
@@ -163,9 +191,8 @@ class Attempt:
         return Finished.of(result=text, run_microseconds=int((seconds or 0) * 1e6))
 
     def _read_failure(self, info: Any) -> Finished:
-        error = info.exception.exc if isinstance(info.exception, ExceptionWithTraceback) else info.exception
         report: Finished | None = None if self._is_requeued else vars(info).get(REPORT)
-        return report or self._read_error(error, info.traceback)
+        return report or self._read_error(_unwrap(info), info.traceback)
 
     def _read_error(self, error: BaseException, traceback: str | None = None) -> Finished:
         match error:
@@ -185,13 +212,7 @@ class Attempt:
                     worker_state.should_terminate and self.request.task.acks_late
                 )
                 return self._lose(Outcome.LOST, WORKER_LOST, str(error))._replace(is_reported=not is_terminated)
-        finished = describe_failure(error, traceback, is_requeued=self._is_requeued)
-        if isinstance(error, Reject) or not (finished.result.refusal or isinstance(error, Error)):
-            return finished
-        # This error is from outside the task, usually from the result backend. It may have lost its frames on the way
-        # from a child process, so let a test decide.
-        refusal = finished.result.refusal or DatabaseRefusal(DEFAULT_DB_ALIAS, Refused.LOGIN, quote_error(error))
-        return finished._replace(result=finished.result._replace(refusal=refusal.including(EVERY_JOB_TYPE)))
+        return describe_failure(error, traceback, is_requeued=self._is_requeued)
 
     def _lose(self, outcome: Outcome, error_class: str, reason: str) -> Finished:
         """Run the task again only if Celery has put its message back."""

@@ -27,9 +27,8 @@ from django_pgbroker.runtime.db.django_connections import (
     transaction_status,
 )
 from django_pgbroker.runtime.db.interruptions import finish_interrupted_statement
-from django_pgbroker.runtime.db.refusals import find_refusal, is_write_refused
 from django_pgbroker.runtime.db.second_connections import call_on_second_connection
-from django_pgbroker.store.errors import BrokerUnavailable, is_read_only, wrap_database_error
+from django_pgbroker.store.errors import BrokerUnavailable, find_sqlstate, is_read_only, wrap_database_error
 from django_pgbroker.store.gateway import run_directly
 
 #: How long async code waits for the thread of its request, which may itself be waiting for the event loop.
@@ -41,6 +40,8 @@ _IDLE_SECONDS = 1.0
 #: How long a task's retry or next step waits for the database.
 _OUTAGE_SECONDS = 60
 _RECONNECT_SECONDS = 0.5
+
+_DISK_FULL = "53100"
 
 #: ``use_database`` or ``run_outside_transaction``.
 type Use[T] = Callable[[Callable[[], T]], T]
@@ -105,27 +106,21 @@ def _retry[T](function: Callable[[], T], use: Use[T], errors: tuple[type[Excepti
     return use(function)
 
 
-def is_unavailable(error: Exception) -> bool:
-    """Return whether an error means that the database can't be used now. A time limit can strike during a login."""
-    is_database_error = isinstance(error, OperationalError) or find_refusal(error) is not None
-    return is_database_error and not isinstance(error, SoftTimeLimitExceeded)
-
-
 def _try_write[T](function: Callable[[], T]) -> T:
     wrappers = [connections[alias] for alias in get_settings().databases]
     if any(each.connection is not None and has_open_transaction(each) for each in wrappers):
         return function()
     try:
         wrappers[0].ensure_connection()
-    except Exception as error:
-        if not is_unavailable(error):
-            raise
+    except SoftTimeLimitExceeded:
+        raise
+    except Exception as error:  # A backend can raise anything, for example if its token service is down.
         raise _Refused from error
     try:
         return function()
     except Error as error:
         # Not a failed login: after a lost COMMIT, atomic() reconnects and raises that error instead.
-        if not is_write_refused(error):
+        if not (is_read_only(error) or find_sqlstate(error) == _DISK_FULL):
             raise
         if is_read_only(error):  # After a failover, this server stays a standby.
             for wrapper in wrappers:

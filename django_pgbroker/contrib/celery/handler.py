@@ -10,18 +10,13 @@ from billiard.einfo import ExceptionInfo
 from celery import exceptions, signals, states
 from celery.app import trace
 from celery.app.task import Context
+from django.db import OperationalError
 
-from django_pgbroker.contrib.celery.connections import (
-    is_unavailable,
-    outlast_outage,
-    run_outside_transaction,
-    use_database,
-)
-from django_pgbroker.contrib.celery.hidden_arguments import read_call, watch_request
+from django_pgbroker.contrib.celery.connections import outlast_outage, run_outside_transaction, use_database
+from django_pgbroker.contrib.celery.hidden_arguments import filter_celerys_records, read_call, watch_request
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import node_name
 from django_pgbroker.contrib.celery.publishing import hold_message, publish, running_call
-from django_pgbroker.contrib.celery.receivers import watch_task_errors
 from django_pgbroker.contrib.celery.recording.redrive import send_to_broker
 from django_pgbroker.contrib.celery.reporting import describe_expected, read_context, report_lost, report_revoked
 from django_pgbroker.contrib.celery.retries import (
@@ -41,7 +36,6 @@ from django_pgbroker.domain.redaction import active_secrets
 from django_pgbroker.domain.stops import JobStopped
 from django_pgbroker.operations.databases import list_open_transactions
 from django_pgbroker.worker.handlers.context import JobContext
-from django_pgbroker.worker.handlers.postponing import DatabaseNeeded
 
 
 def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | None:
@@ -104,7 +98,7 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
 @cache
 def _prepare_process(app: Any) -> None:
     trace.setup_worker_optimizations(app, node_name())
-    watch_task_errors()
+    filter_celerys_records()
 
 
 @contextmanager
@@ -112,10 +106,8 @@ def _needing_database(problem: str) -> Iterator[None]:
     """Let a task that hasn't started wait for the database."""
     try:
         yield
-    except Exception as error:
-        if is_unavailable(error):
-            raise DatabaseNeeded(5, problem) from error
-        raise
+    except OperationalError as error:
+        raise Snooze(5, problem) from error
 
 
 def _receive(ctx: JobContext, task: Any, message: TaskMessage) -> Any:

@@ -13,6 +13,7 @@ from celery.exceptions import Ignore
 
 from django_pgbroker.contrib.celery.connections import run_outside_transaction
 from django_pgbroker.contrib.celery.consumer.link import Finished
+from django_pgbroker.contrib.celery.consumer.spare_connections import slot_connections
 from django_pgbroker.contrib.celery.hidden_arguments import filter_celerys_records, read_call, watch_request
 from django_pgbroker.contrib.celery.job_types import NO_RETRY_REASON
 from django_pgbroker.contrib.celery.messages import TaskMessage
@@ -32,13 +33,11 @@ from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.redaction import active_secrets
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.runtime.db.job_sessions import own_sessions
-from django_pgbroker.runtime.db.refusals import apply_to_every_job_type, examine_task_error
 from django_pgbroker.runtime.hidden_arguments import find_secrets
 from django_pgbroker.runtime.redaction import redact_log_records
 from django_pgbroker.runtime.running_job import enter_job, running_claim
 from django_pgbroker.tenancy import active_scope
-from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, clean_up_connections
+from django_pgbroker.worker.handlers.hygiene import clean_up_connections
 
 #: The message property with the job's claim and options. Its values are plain, in case a project serializes a request.
 JOB_PROPERTY = "pgbroker_job"
@@ -77,24 +76,7 @@ def connect_receivers() -> None:
     signals.task_postrun.connect(_leave)
     signals.task_failure.connect(_report_failure)
     signals.task_retry.connect(_report_retry)
-    watch_task_errors()
-
-
-def watch_task_errors() -> None:
-    """Look for a database's refusal before Celery clears the frames of an error, and redact what it logs."""
     filter_celerys_records()
-    signals.task_failure.connect(_examine)
-    signals.task_retry.connect(_examine)
-    signals.task_internal_error.connect(_examine_internal)
-
-
-def _examine_internal(exception: BaseException, **_: Any) -> None:
-    apply_to_every_job_type(exception)
-
-
-def _examine(reason: Any = None, **_: Any) -> None:
-    if isinstance(error := getattr(reason, "exc", None) or sys.exception(), BaseException):
-        examine_task_error(error)
 
 
 def describe_failure(error: BaseException, traceback: str | None = None, *, is_requeued: bool = False) -> Finished:
@@ -104,7 +86,7 @@ def describe_failure(error: BaseException, traceback: str | None = None, *, is_r
     record = record_error(error)
     record = record._replace(traceback=sanitise_text(traceback, TRACEBACK_LIMIT)) if traceback else record
     reason = f"not retried: {NO_RETRY_REASON}"
-    return Finished.of(Outcome.FAILED, JobState.DEAD, error=record, reason=reason, refusal=examine_task_error(error))
+    return Finished.of(Outcome.FAILED, JobState.DEAD, error=record, reason=reason)
 
 
 def _enter(task: Any, **_: Any) -> None:
@@ -117,8 +99,8 @@ def _enter(task: Any, **_: Any) -> None:
         if running.claim:
             hold_message.set(running.hold)
             enter_job(running.claim)
-            own_sessions()  # Celery leaves sessions open in Django's pool, and with CELERY_DB_REUSE_MAX.
-            check_pooled_connections()
+        if spares := slot_connections.get():
+            spares.show()
 
 
 def _find_running(request: Any) -> _RunningTask | None:
@@ -171,7 +153,6 @@ def _report_retry(request: Any, einfo: Any = None, reason: Any = None, **_: Any)
         vars(einfo)[REPORT] = Finished.of(Outcome.FAILED if running else Outcome.LOST, JobState.SCHEDULED)
     elif running and running.retry:
         result = decide_after_error(running.claim, make_directive(running.retry, reason.exc), 0, Exponential())
-        result = result._replace(refusal=examine_task_error(reason.exc))
         vars(einfo)[REPORT], running.retry = Finished(result, retry=None if running.is_saved else running.retry), None
     elif running is None or running.has_successor:
         vars(einfo)[REPORT] = Finished.of(reason=RETRIED_AS_NEW_JOB)

@@ -5,10 +5,11 @@ from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import Any
 
-from django.db import Error, transaction
+from celery.exceptions import SoftTimeLimitExceeded
+from django.db import transaction
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.contrib.celery.connections import Use, is_unavailable
+from django_pgbroker.contrib.celery.connections import Use
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import task_tag
 from django_pgbroker.contrib.celery.publishing import publish
@@ -18,7 +19,6 @@ from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.models import Execution, JobStep
 from django_pgbroker.operations.actions.jobs import discard_jobs
 from django_pgbroker.operations.queries.tags import jobs_for
-from django_pgbroker.runtime.db.second_connections import NoSecondConnection
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.progress import CURSOR, record_cursor
 
@@ -52,10 +52,10 @@ def save_retry(claim: ClaimedJob, retry: TaskMessage, use: Use[bool]) -> bool:
     alias, cursor = get_settings().database_of_id(claim.id), json.dumps(make_cursor(claim, {}, retry))
     try:
         return use(lambda: record_cursor(CallerGateway(alias), claim.id, claim.lease_token, cursor))
-    except Exception as error:
-        if not (isinstance(error, Error | NoSecondConnection) or is_unavailable(error)):
-            raise
-    return False
+    except SoftTimeLimitExceeded:
+        raise
+    except Exception:  # A backend can raise anything while it logs in. The retry is saved when the task ends.
+        return False
 
 
 def send_saved_retry(job_id: int) -> bool:

@@ -43,6 +43,11 @@ def can_repeat(job_type: RetryOptions) -> bool:
     return not (job_type.at_most_once or job_type.no_retry_reason)
 
 
+def is_final_attempt(claim: ClaimedJob, job_type: RetryOptions) -> bool:
+    """Return whether a failure would end the job."""
+    return claim.attempt >= claim.max_attempts or not can_repeat(job_type)
+
+
 def forbid_retry(result: AttemptResult, job_type: RetryOptions | None) -> AttemptResult:
     """Return a dead letter if ``result`` would run the job again and its type forbids that, and otherwise ``result``.
 

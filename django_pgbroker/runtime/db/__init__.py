@@ -14,7 +14,6 @@
 - ``local_settings`` sends settings with each query. ``tenant_cursors`` uses that for the tenant, and ``session_limits``
   for a job's timeouts if ``shared_sessions`` finds a pooler.
 - ``second_connections`` borrows another one, for a write that must commit outside the caller's transaction.
-- ``refusals`` recognizes a database that refuses work for now, and ``alias_users`` knows which job types need it.
 
 ``network_timeouts`` lets both kinds notice a server that has vanished.
 """

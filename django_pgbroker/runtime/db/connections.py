@@ -24,6 +24,9 @@ from django_pgbroker.store.statement import ON_PRIMARY
 #: A connection that is only needed for jobs is closed after this idle time. Reconnecting takes milliseconds.
 IDLE_SECONDS = 30.0
 
+#: The same, for one that a slot has opened in advance, and that no job has used.
+UNUSED_SECONDS = 1.0
+
 #: The default size of psycopg's pool.
 POOL_SIZE = 4
 

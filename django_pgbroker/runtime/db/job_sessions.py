@@ -51,6 +51,7 @@ class _Session:
     def __init__(self, wrapper: Any) -> None:
         raw = wrapper.connection
         self.has_settings = self.has_objects = True
+        self.has_served_job = False
         self.reset_at = 0.0
         #: Only once a thread that jobs share has used the connection.
         self.changes: SettingChanges | None = None
@@ -181,7 +182,7 @@ def end_session(wrapper: Any, *, keeps_objects: bool = False) -> None:
 
 
 def _end_used(wrapper: Any, session: _Session, keeps_objects: bool) -> None:
-    raw = wrapper.connection
+    raw, session.has_served_job = wrapper.connection, True
     if (pooler := session.pooler) is None:
         _run(raw, b"")  # The test for a pooler has no timeout, so first see that the server replies.
         pooler = session.pooler = read_pooler(wrapper)
@@ -224,6 +225,12 @@ def _find_session(wrapper: Any) -> _Session | None:
 def has_just_replied(wrapper: Any) -> bool:
     session = _find_session(wrapper)
     return session is not None and time.monotonic() - session.reset_at < _JUST_NOW_SECONDS
+
+
+def is_unused(raw: object) -> bool:
+    """Return whether a driver's connection is known to have run no statement of a job."""
+    session = _sessions.get(raw) if isinstance(raw, psycopg.Connection) and not raw.closed else None
+    return session is not None and not (session.has_served_job or session.has_settings)
 
 
 def save_settings(wrapper: Any) -> Settings | None:

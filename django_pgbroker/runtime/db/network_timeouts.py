@@ -62,10 +62,9 @@ def _on_connect(connection: Any, **_: Any) -> None:
 def _add_to(wrapper: Any) -> None:
     settings_dict = connections.settings[wrapper.alias]
     missing = find_missing_timeouts(settings_dict)
-    # It can't tell a slow login from a lost host, so only use it to get to the next host.
-    if len(_list_hosts(settings_dict)) < 2:
-        missing.pop("connect_timeout", None)
-    if _uses_only_unix_sockets(settings_dict) or not missing:
+    if _uses_only_unix_sockets(settings_dict):
+        missing = {name: value for name, value in missing.items() if name == "connect_timeout"}
+    if not missing:
         return
     # A new dictionary, because aliases can share one, and other threads can be reading it.
     settings_dict["OPTIONS"] = {**missing, **settings_dict["OPTIONS"]}

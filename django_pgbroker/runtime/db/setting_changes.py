@@ -14,11 +14,11 @@ from django_pgbroker.store.gateway import run_directly
 #: ``None`` stands for a setting's default.
 type Settings = dict[str, str | None]
 
-#: Asking takes a millisecond, so it only follows a query that sets something or calls a function. A false match costs
-#: nothing else. The ORM's functions, which are in upper case and beside quoted names, change no setting.
+#: Asking takes a millisecond, so it only follows a query that can leave something in the session. Its job then stays
+#: in that thread. The ORM's functions, which are in upper case and beside quoted names, change no setting.
 _MAY_SET = re.compile(
     (
-        rf"(?i:;{COMMENTS}(?:(?:re)?set\b(?!\s+local\b)|do\b|call\b)|set_config)"
+        rf"(?i:;{COMMENTS}(?:(?:re)?set\b(?!\s+local\b)|(?:do|call|create|declare|listen|prepare)\b)|set_config|into\s+temp)"
         r'|[a-z][0-9_"]*\s*\((?<!" \()|\A[^"(]*\([^"]*\Z'
     ).encode(),
     re.DOTALL,
@@ -54,6 +54,7 @@ class SettingChanges:
 
     def note(self, cursor: psycopg.Cursor[Any]) -> None:
         """Call this for each result."""
+        self.may_have_changed |= isinstance(cursor, psycopg.ServerCursor)
         if not (sent := last_query(cursor)):
             return
         if _MAY_SET.search(b";" + sent.query) and not _IS_OURS.search(sent.query):

@@ -108,12 +108,16 @@ snoozes, deaths, run_group_id, claim_order, deadline_at, started_at, created_at,
 -- fragment: set_lease
 -- The SET clause that leases a job to the worker. $1: the value of started_at
 -- The random part of a token fills the gap between two values of the sequence, which a restore can set back.
+-- The start of an at-most-once job is left to its slot. find_expired_leases reads the same column of the worker.
 set state = {{ job.running }},
     attempt = attempt + 1,
     lease_token = nextval('pgbroker.lease_token_seq') + (random() * 1048575)::bigint,
     leased_at = pgbroker.clock(),
     lease_expires_at = pgbroker.clock() + %(lease_seconds)s::float8 * interval '1 second',
-    started_at = $1,
+    started_at = case
+        when (job_type_id = any ((select at_most_once_type_ids from pgbroker.worker where id = %(worker_id)s::bigint)::bigint[])) is not true
+        then ($1)::timestamptz
+    end,
     worker_id = %(worker_id)s::bigint
 
 

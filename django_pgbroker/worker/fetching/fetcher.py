@@ -303,11 +303,6 @@ class Dispatcher:
         feeder.fetcher.resize(capacity)
         return capacity
 
-    def stop_prefetching(self) -> None:
-        """Claim only into free slots until a handler has finished."""
-        for feeder in self._feeders.values():
-            feeder.fetcher.forget_rate()
-
     def seconds_to_next_claim(self, now: float) -> float:
         """Return the time until the next poll of a pool that has room. The polls of a full pool can be overdue."""
         fetchers = [feeder.fetcher for feeder, held in self._count_held(()) if feeder.fetcher.has_room(held)]

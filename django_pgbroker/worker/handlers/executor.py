@@ -1,18 +1,15 @@
 """Run the handler of a claimed job. Whatever the handler returns or raises becomes an outcome."""
 
 import os
-import time
-from asyncio import CancelledError, sleep
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from asyncio import CancelledError
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext, suppress
 from contextvars import Token, copy_context
 from functools import partial
 from inspect import isawaitable
 from time import perf_counter
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
-from typing import Any, NoReturn, cast
-
-from asgiref.sync import async_to_sync, sync_to_async
+from typing import Any, cast
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
@@ -32,11 +29,9 @@ from django_pgbroker.domain.failures.tracebacks import walk_leaves
 from django_pgbroker.domain.names import is_delivery
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.redaction import Secrets, active_secrets
-from django_pgbroker.domain.refusals import DatabaseRefusal
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.registry import JobType, choose_retry_policy, choose_timeout_limit, registry
-from django_pgbroker.runtime.db.refusals import examine_error, examine_task_error, find_related_alias
 from django_pgbroker.runtime.db.session_limits import find_exceeded, limit_sessions
 from django_pgbroker.runtime.hidden_arguments import find_secrets, watch_text
 from django_pgbroker.runtime.redaction import redact_log_records, redacting
@@ -49,6 +44,7 @@ from django_pgbroker.worker.handlers.atomic import AtomicLink, run_atomic
 from django_pgbroker.worker.handlers.changed_code import ArgumentLoader, NotStarted, may_have_old_limit_keys
 from django_pgbroker.worker.handlers.chunk import ChunkJob, ChunkResults
 from django_pgbroker.worker.handlers.context import JobContext, running_job
+from django_pgbroker.worker.handlers.event_loop import call_async
 from django_pgbroker.worker.handlers.events import asend_started, log_outcome, send_started
 from django_pgbroker.worker.handlers.hygiene import (
     OpenTransaction,
@@ -60,13 +56,7 @@ from django_pgbroker.worker.handlers.hygiene import (
 from django_pgbroker.worker.handlers.interruption import Region
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink
 from django_pgbroker.worker.handlers.middleware import load_chain
-from django_pgbroker.worker.handlers.postponing import (
-    ConnectionWaits,
-    DatabaseNeeded,
-    KeyMissing,
-    KeyWaits,
-    pause_seconds,
-)
+from django_pgbroker.worker.handlers.postponing import KeyMissing, KeyWaits
 from django_pgbroker.worker.handlers.steps import StepStore
 
 
@@ -124,7 +114,6 @@ class Executor:
         self._chain = load_chain()
         self._tracer = find_job_tracer()
         self._key_waits = KeyWaits()
-        self.connection_waits = ConnectionWaits(directory)
         self._arguments = ArgumentLoader(directory, _load_arguments)
         #: The fencing tokens of the jobs whose arguments have just failed to load, so that no handler has started.
         self._unstarted: set[int] = set()
@@ -194,10 +183,6 @@ class Executor:
             forbid_retry(result, job_type) if result.outcome is Outcome.INTERRUPTED else result
             for result in builder.build(jobs, raised)
         ]
-        if any(each.error for each in results):
-            self.connection_waits.outages.wait_for_probes()
-        if seconds := max(map(pause_seconds, results), default=0):
-            time.sleep(seconds)
         return results
 
     def _prepare_chunked(self, job_type: JobType, claim: ClaimedJob) -> ChunkJob:
@@ -209,39 +194,10 @@ class Executor:
         """Return the handler's arguments, or raise ``NotStarted`` if the job must not start."""
         self._refuse_repeat(job_type, claim)
         try:
-            for doubt in self.connection_waits.list_doubts(claim):
-                self._rule_out(claim, doubt)
-            if not job_type.is_atomic:
-                self._require_databases(claim)
             return self._arguments.load(job_type, claim)
         except Exception:
             self._unstarted.add(claim.lease_token)
             raise
-
-    def _rule_out(self, claim: ClaimedJob, doubt: DatabaseRefusal) -> None:
-        try:
-            self.connection_waits.log_in(doubt)
-        except JobStopped:  # The handler hasn't started, and may need no database.
-            self._wait(claim, self.connection_waits.note(claim, doubt))
-
-    def _require_databases(self, claim: ClaimedJob) -> None:
-        if refusals := self.connection_waits.list_refusals(claim):
-            with self._waiting_if_stopped(claim, refusals[0]):
-                if refusal := self.connection_waits.test(claim, refusals):
-                    self._wait(claim, refusal)
-
-    @contextmanager
-    def _waiting_if_stopped(self, claim: ClaimedJob, known: DatabaseRefusal) -> Iterator[None]:
-        """A test can outlast the job's timeout, which only costs an attempt if the database is merely slow."""
-        try:
-            yield
-        except (JobStopped, CancelledError):
-            if self.connection_waits.outages.has_ended(known):
-                raise
-            self._wait(claim, self.connection_waits.note(claim, known))
-
-    def _wait(self, claim: ClaimedJob, refusal: DatabaseRefusal) -> NoReturn:
-        raise NotStarted(self.connection_waits.postpone(claim, refusal, has_started=False))
 
     def _refuse_repeat(self, job_type: JobType, claim: ClaimedJob) -> None:
         if refusal := refuse_repeat(claim, job_type):
@@ -295,11 +251,7 @@ class Executor:
                 raise OpenTransaction(_describe_open(aliases))
             return self._result_of_value(job_type, claim, started, value)
         except BaseException as error:
-            result = self._result_of_error(job_type, claim, error, microseconds_since(started))
-        self.connection_waits.outages.wait_for_probes()
-        if seconds := pause_seconds(result):
-            time.sleep(seconds)
-        return result
+            return self._result_of_error(job_type, claim, error, microseconds_since(started))
 
     def _run_atomic(self, job_type: JobType, claim: ClaimedJob, region: Region, started: float) -> AttemptResult:
         call = partial(self._call, job_type, claim)
@@ -324,7 +276,6 @@ class Executor:
 
     def _prepare_transaction(self, job_type: JobType, claim: ClaimedJob) -> None:
         enter_job(claim)
-        self._require_databases(claim)
         if may_have_old_limit_keys(job_type, claim):  # The job's transaction would roll back any new limit keys.
             self._arguments.load(job_type, claim)
 
@@ -350,8 +301,9 @@ class Executor:
             try:
                 if self._chain:
                     return take_value(self._chain.run(job_type, get_context(), arguments))
-                handler = async_to_sync(job_type.handler) if job_type.is_async else job_type.handler
-                return take_value(handler(**arguments))
+                if job_type.is_async:
+                    return take_value(call_async(job_type.handler, arguments))
+                return take_value(job_type.handler(**arguments))
             finally:
                 end_fork(process_id)
 
@@ -383,8 +335,7 @@ class Executor:
     def _result_of_error(
         self, job_type: JobType, claim: ClaimedJob, error: BaseException, run_microseconds: int
     ) -> AttemptResult:
-        has_started = claim.lease_token not in self._unstarted and type(error) is not DatabaseNeeded
-        may_repeat = not has_started or can_repeat(job_type)
+        may_repeat = claim.lease_token in self._unstarted or can_repeat(job_type)
         self._unstarted.discard(claim.lease_token)
         try:
             clean_up_connections(error, closes_all=self._is_forced(claim))
@@ -393,15 +344,7 @@ class Executor:
             if type(error) is KeyMissing:
                 return self._key_waits.postpone(self._directory.identify(claim), claim, str(error))
             may_repeat = may_repeat or asks_for_retry(error, job_type.error_rules)
-            cause = (error.__cause__ or error) if type(error) is DatabaseNeeded else error
-            if refusal := examine_task_error(cause) if job_type.no_retry_reason else examine_error(cause):
-                refusal = self.connection_waits.note(claim, refusal, is_lost=not may_repeat)
-                # A timeout or a shutdown during a login keeps its own outcome.
-                if may_repeat and isinstance(cause, Exception) and all(map(examine_error, walk_leaves(cause))):
-                    return self.connection_waits.postpone(claim, refusal, has_started=has_started)
-            if not may_repeat and (alias := find_related_alias(cause)):
-                self.connection_waits.probe_after_loss(claim, alias)
-            result = self._classify_error(job_type, claim, error, run_microseconds)._replace(refusal=refusal)
+            result = self._classify_error(job_type, claim, error, run_microseconds)
             if isinstance(error, BaseExceptionGroup):  # Log the error that was recorded.
                 error = choose_error(error, _list_rules(job_type), choose_retry_policy(job_type, claim.headers))
         except BaseException as broken:
@@ -568,19 +511,12 @@ class AsyncExecutor(Executor):
                 end_fork(process_id)
             return self._result_of_value(job_type, claim, started, take_value(value))
         except BaseException as error:
-            result = self._result_of_error(
+            return self._result_of_error(
                 job_type, claim, self._translate_cancellation(claim, error), microseconds_since(started)
             )
-        if seconds := pause_seconds(result):
-            with suppress(CancelledError):
-                await sleep(seconds)
-        return result
 
     async def _aload(self, job_type: JobType, claim: ClaimedJob) -> dict[str, Any]:
         self._refuse_repeat(job_type, claim)
-        if refusals := self.connection_waits.list_refusals(claim):
-            with self._waiting_if_stopped(claim, refusals[0]):
-                await sync_to_async(self._require_databases)(claim)
         try:
             return await self._arguments.aload(job_type, claim)
         except Exception:

@@ -22,8 +22,7 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from django_pgbroker.domain.failures.tracebacks import summarize_traceback
-from django_pgbroker.domain.refusals import Refused
-from django_pgbroker.runtime.db.connections import IDLE_SECONDS
+from django_pgbroker.runtime.db.connections import IDLE_SECONDS, UNUSED_SECONDS
 from django_pgbroker.runtime.db.django_connections import (
     drain_pool,
     has_open_transaction,
@@ -34,8 +33,7 @@ from django_pgbroker.runtime.db.django_connections import (
     transaction_status,
 )
 from django_pgbroker.runtime.db.interruptions import cancel_statement, finish_interrupted_statement
-from django_pgbroker.runtime.db.job_sessions import end_session, has_just_replied, reset_pooled
-from django_pgbroker.runtime.db.refusals import examine_error
+from django_pgbroker.runtime.db.job_sessions import end_session, has_just_replied, is_unused, reset_pooled
 from django_pgbroker.runtime.django_internals import commit_callbacks
 from django_pgbroker.worker.handlers.shared_threads import SharedThread
 
@@ -47,7 +45,7 @@ class OpenTransaction(Exception):
 def drop_dead_connections() -> None:
     """Close this thread's broken connections, so that the next query reconnects."""
     for wrapper in connections.all(initialized_only=True):
-        if wrapper.connection is not None and not wrapper.in_atomic_block and _is_dead(wrapper):
+        if wrapper.connection is not None and not wrapper.in_atomic_block and is_dead(wrapper):
             wrapper.close()
 
 
@@ -57,14 +55,10 @@ def clean_up_connections(
     """Discard this thread's connections with an open transaction and return their aliases. Reset the others.
 
     Pooled connections go back to their pool. ``closes_all`` discards every connection. If the handler's ``error`` came
-    from a standby, its PostgreSQL connections are discarded too. If the handler was refused another connection, this
-    thread's one to that database is closed, to make room. The query log that ``DEBUG`` keeps is reset.
+    from a standby, its PostgreSQL connections are discarded too. The query log that ``DEBUG`` keeps is reset.
     Without ``ends_job``, a connection that stays in this thread keeps its session.
     """
     left_open = []
-    # This needs the failed session. The error keeps the result.
-    refusal = None if error is None else examine_error(error)
-    full_alias = refusal.alias if refusal and refusal.refused is Refused.ANOTHER_CONNECTION else None
     leave_standby(error)
     for wrapper in connections.all(initialized_only=True):
         leave_tenant_schema(wrapper)
@@ -83,29 +77,32 @@ def clean_up_connections(
         elif wrapper.settings_dict.get("OPTIONS", {}).get("pool"):
             end_session(wrapper)
             wrapper.close()
-        elif wrapper.alias == full_alias:
-            wrapper.close()
         elif ends_job:
             end_session(wrapper)
     return left_open
 
 
-def wait_for_work[T](queue: SimpleQueue[T], idle_since: float) -> T:
-    """Return the next item. Close this thread's connections once ``IDLE_SECONDS`` have passed since ``idle_since``."""
-    with suppress(Empty):
-        return queue.get(timeout=max(idle_since + IDLE_SECONDS - time.monotonic(), 0.0))
-    _close_connections()
+def wait_for_work[T](queue: SimpleQueue[T], idle_since: float, is_needed: Callable[[], object] = bool) -> T:
+    """Return the next item. Close this thread's connections once it has been idle for long enough, unless needed."""
+    for seconds, closes_used in ((UNUSED_SECONDS, False), (IDLE_SECONDS, True)):
+        with suppress(Empty):
+            return queue.get(timeout=max(idle_since + seconds - time.monotonic(), 0.0))
+        while is_needed():
+            with suppress(Empty):
+                return queue.get(timeout=seconds)
+        _close_connections(closes_used=closes_used)
     _cleanup_thread.close_connections()
     return queue.get()
 
 
-def _close_connections() -> None:
+def _close_connections(*, closes_used: bool = True) -> None:
     for wrapper in connections.all(initialized_only=True):
-        with suppress(Exception):
-            wrapper.close()
+        if closes_used or is_unused(wrapper.connection) or wrapper.settings_dict.get("OPTIONS", {}).get("pool"):
+            with suppress(Exception):
+                wrapper.close()
 
 
-def _is_dead(wrapper: BaseDatabaseWrapper) -> bool:
+def is_dead(wrapper: BaseDatabaseWrapper) -> bool:
     """Return whether a connection is broken. Only connections to other databases than PostgreSQL are pinged."""
     try:
         if has_just_replied(wrapper):

@@ -125,6 +125,10 @@ class Directory:
     database: str = DEFAULT_DB_ALIAS
     worker_id: int | None = None
 
+    @property
+    def at_most_once_type_ids(self) -> set[int]:
+        return {type_id for type_id, each in self.job_types.items() if each.at_most_once}
+
     def identify(self, claim: ClaimedJob) -> JobIdentity:
         job_type, queue = self.job_types.get(claim.job_type_id), self.queues.get(claim.queue_id)
         name = job_type.name if job_type else None

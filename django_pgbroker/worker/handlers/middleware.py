@@ -5,7 +5,7 @@ from contextvars import ContextVar
 from functools import lru_cache
 from typing import Any
 
-from asgiref.sync import async_to_sync, iscoroutinefunction
+from asgiref.sync import iscoroutinefunction
 from django.core.exceptions import MiddlewareNotUsed
 from django.core.signals import setting_changed
 
@@ -14,6 +14,7 @@ from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.plugins import import_middleware
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.worker.handlers.context import JobContext
+from django_pgbroker.worker.handlers.event_loop import call_async
 
 type Call = Callable[[JobContext], Any]
 
@@ -37,7 +38,7 @@ class Chain:
         """Call a sync or async handler through the middleware, from a thread without an event loop."""
         call = self._call_for(job_type)
         _waiting_call.set((job_type, arguments))
-        return async_to_sync(call)(ctx) if job_type.is_async else call(ctx)
+        return call_async(call, {}, ctx) if job_type.is_async else call(ctx)
 
     async def arun(self, job_type: JobType, ctx: JobContext, arguments: dict[str, Any]) -> Any:
         call = self._call_for(job_type)

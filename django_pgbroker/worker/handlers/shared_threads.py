@@ -21,6 +21,10 @@ class SharedThread[Job]:
         #: An error stands for settings that couldn't be read.
         self._users: dict[Job, dict[str, Settings | Error]] = {}
 
+    def has_session_of(self, job: Job) -> bool:
+        """Return whether the job may have settings, locks, cursors or temporary tables here."""
+        return bool(self._users.get(job))
+
     def switch_to(self, job: Job) -> None:
         own_sessions(is_shared=True)
         if job == getattr(self._current, "job", None):

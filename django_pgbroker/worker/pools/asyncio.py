@@ -5,7 +5,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import Context
 from typing import Any
@@ -20,6 +20,7 @@ from django_pgbroker.domain.stops import Stop
 from django_pgbroker.worker.handlers.debugger import is_paused
 from django_pgbroker.worker.handlers.hygiene import assign_sync_thread, enter_sync_context
 from django_pgbroker.worker.handlers.interruption import StatementCanceller
+from django_pgbroker.worker.handlers.logins import REST_SECONDS, SlotLogins
 from django_pgbroker.worker.handlers.stacks import format_stacks
 from django_pgbroker.worker.pools.base import Running, pop_all
 from django_pgbroker.worker.pools.sync_threads import SyncThreads, job_token
@@ -130,6 +131,8 @@ class AsyncioPool:
         execute: Callable[[ClaimedJob], Awaitable[AttemptResult]],
         deliver: Callable[[AttemptResult], None],
         identify: Callable[[ClaimedJob], JobIdentity],
+        *,
+        logins: SlotLogins | None = None,
     ) -> None:
         self.capacity = capacity
         self._execute = execute
@@ -140,7 +143,9 @@ class AsyncioPool:
         self._running: dict[int, _Entry] = {}
         self._hung: dict[int, _Entry] = {}
         self._statements = StatementCanceller()
-        self._threads = SyncThreads(sync_threads, self._statements, lambda token: token in self._running)
+        self._threads = SyncThreads(sync_threads, self._statements, lambda token: token in self._running, logins)
+        self._logins = logins
+        self._is_logging_in = False
         self._sensitive_context = ThreadSensitiveContext()
         assign_sync_thread(self._sensitive_context, self._threads.sensitive)
         self._loops: list[LoopThread] = []
@@ -159,6 +164,7 @@ class AsyncioPool:
 
     def start(self) -> None:
         self._statements.start()
+        self._threads.start()
         self._current_loop.start()
 
     def resize(self, capacity: int) -> None:
@@ -247,7 +253,7 @@ class AsyncioPool:
             )
         if entry.claim.lease_token in self._hung:
             self._current_loop = self._make_loop()
-            self._is_starting_jobs = self._has_logged_block = False
+            self._is_starting_jobs = self._has_logged_block = self._is_logging_in = False
             self._current_loop.start()
             self._schedule_start()
 
@@ -272,12 +278,37 @@ class AsyncioPool:
                 claim = self._backlog.popleft()
             except IndexError:
                 break
+            if (
+                self._logins
+                and self._logins.are_needed(claim)
+                and not self._threads.reserve_connections(claim.lease_token)
+            ):
+                self._backlog.appendleft(claim)
+                self._log_in()
+                break
             entry = self._running[claim.lease_token] = _Entry(claim, loop_thread)
             asyncio.Task(self._work(entry), loop=loop_thread.loop, context=loop_thread.context.copy(), eager_start=True)
         else:
             loop_thread.loop.call_soon(self._start_jobs, loop_thread, context=loop_thread.context)
             return
         self._is_starting_jobs = False
+
+    def _log_in(self) -> None:
+        if not self._is_logging_in:
+            self._is_logging_in = True
+            self._threads.log_in().add_done_callback(self._after_login)
+
+    def _after_login(self, login: Future[bool]) -> None:
+        """Called in the thread that has logged in."""
+        assert self._logins is not None
+        if is_refused := bool(login.exception()) or not login.result():
+            self._logins.on_refusal()
+        loop_thread = self._current_loop
+        loop_thread.call(loop_thread.loop.call_later, REST_SECONDS if is_refused else 0, self._resume)
+
+    def _resume(self) -> None:
+        self._is_logging_in = False
+        self._schedule_start()
 
     async def _work(self, entry: _Entry) -> None:
         entry.task = asyncio.current_task()

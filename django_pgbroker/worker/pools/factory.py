@@ -1,16 +1,15 @@
 """Create one pool for each kind of executor that a worker's job types use."""
 
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
 from time import perf_counter
 
 from django_pgbroker.domain.attempt_results import release
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
-from django_pgbroker.domain.states import OutcomeCause
 from django_pgbroker.worker.handlers.executor import AsyncExecutor
 from django_pgbroker.worker.handlers.interruption import Region
 from django_pgbroker.worker.handlers.link import JobLink
+from django_pgbroker.worker.handlers.logins import SlotLogins
 from django_pgbroker.worker.pools.asyncio import AsyncioPool
 from django_pgbroker.worker.pools.base import Pool, Pools
 from django_pgbroker.worker.pools.process.pool import ProcessPool
@@ -35,7 +34,7 @@ def make_pools(
 ) -> Pools:
     """Return the pools, not yet started. A claim is released if ``may_begin`` rejects it just before it starts."""
     options, directory, deliver = session.options, session.directory, state.inbox.put
-    unrecorded = partial(release, cause=OutcomeCause.START_NOT_RECORDED)
+    logins = SlotLogins(directory, state.pause.request)
 
     def execute(claim: ClaimedJob, region: Region) -> AttemptResult:
         if not may_begin(claim):
@@ -43,7 +42,7 @@ def make_pools(
         if not directory.job_types[claim.job_type_id].at_most_once:
             return executor.execute(claim, region)
         began = perf_counter()
-        return starts.finish(executor.execute(claim, region), began) if starts.record([claim]) else unrecorded(claim)
+        return starts.finish(executor.execute(claim, region), began) if starts.record([claim]) else release(claim)
 
     def execute_chunk(claims: Sequence[ClaimedJob], region: Region) -> list[AttemptResult]:
         begun = [claim for claim in claims if may_begin(claim)]
@@ -51,7 +50,7 @@ def make_pools(
         if not directory.job_types[claims[0].job_type_id].at_most_once:
             return results + (executor.execute_chunk(begun, region) if begun else [])
         began, recorded = perf_counter(), starts.record(begun)
-        results += [unrecorded(claim) for claim in begun if claim not in recorded]
+        results += [release(claim) for claim in begun if claim not in recorded]
         finished = executor.execute_chunk(recorded, region) if recorded else []
         return results + [starts.finish(result, began) for result in finished]
 
@@ -62,7 +61,7 @@ def make_pools(
             return await executor.execute_async(claim)
         began = perf_counter()
         if not await starts.arecord([claim]):
-            return unrecorded(claim)
+            return release(claim)
         return starts.finish(await executor.execute_async(claim), began)
 
     def record_missing(missing: Mapping[int, str]) -> None:
@@ -75,7 +74,12 @@ def make_pools(
         match kind:
             case ExecutorKind.ASYNC:
                 return AsyncioPool(
-                    capacity, settings.async_database_threads, execute_async, deliver, session.directory.identify
+                    capacity,
+                    settings.async_database_threads,
+                    execute_async,
+                    deliver,
+                    session.directory.identify,
+                    logins=logins,
                 )
             case ExecutorKind.PROCESS if make_process_pool:
                 return make_process_pool(session, state, link, may_begin)
@@ -97,8 +101,8 @@ def make_pools(
                     add_log_line=state.logs.add,
                     list_muted=state.breakers.list_muted,
                     on_missing=record_missing,
-                    record_start=starts.record_for_child,
+                    on_refusal=state.pause.request,
                 )
-        return ThreadPool(capacity, execute, deliver, execute_chunk, session.directory.chunks)
+        return ThreadPool(capacity, execute, deliver, execute_chunk, session.directory.chunks, logins=logins)
 
     return Pools({kind: make_pool(kind) for kind in session.kinds})

@@ -1,4 +1,4 @@
-"""Commit the start of each at-most-once job before its handler runs, so that a crash spares the prefetched jobs."""
+"""Commit the start of each at-most-once job just before its handler runs, so that a crash spares the others."""
 
 import asyncio
 import math
@@ -7,6 +7,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
+from contextlib import suppress
 from queue import SimpleQueue
 
 from django_pgbroker import telemetry
@@ -17,30 +18,20 @@ from django_pgbroker.runtime.db.connections import describe_error
 from django_pgbroker.runtime.db.shared_connection import Borrow
 from django_pgbroker.store.leases import record_starts
 from django_pgbroker.worker.handlers.executor import microseconds_since
+from django_pgbroker.worker.handlers.logins import REST_SECONDS
 
-#: How long a slot waits for the commit before it releases its job. This is less than the shortest timeout.
-_WAIT_SECONDS = 0.5
+#: How often a slot that waits for the commit checks whether its job has been stopped.
+_CHECK_SECONDS = 0.25
 
-_TOO_SLOW = f"The commit took longer than {_WAIT_SECONDS}s."
+#: The pause before the second try. A heartbeat locks all of the worker's jobs for less than this.
+RETRY_SECONDS = 0.02
+
 _LOG_INTERVAL_SECONDS = 60.0
 
 #: Older successes have been acknowledged.
 _MAX_SUCCESSES = 2000
 
 type _Request = tuple[Sequence[ClaimedJob], Future[set[int]]]
-
-
-class FailureLog:
-    """Log at most once a minute that starts can't be recorded."""
-
-    def __init__(self) -> None:
-        self._logged_at = -math.inf
-
-    def add(self, problem: str) -> None:
-        if (now := time.monotonic()) - self._logged_at >= _LOG_INTERVAL_SECONDS:
-            self._logged_at = now
-            message = f"Could not record the start of at-most-once jobs. They return to their queue. {problem}"
-            telemetry.warning("worker.starts_not_recorded", message)
 
 
 class StartRecorder:
@@ -63,7 +54,7 @@ class StartRecorder:
         self._lease_seconds = lease_seconds
         self._requests: SimpleQueue[_Request | None] = SimpleQueue()
         self._successes: deque[tuple[int, int]] = deque(maxlen=_MAX_SUCCESSES)
-        self._log = FailureLog()
+        self._logged_at = -math.inf
 
     def start(self) -> None:
         threading.Thread(target=self._run, name="pgbroker-starts", daemon=True).start()
@@ -74,30 +65,18 @@ class StartRecorder:
     def record(self, claims: Sequence[ClaimedJob]) -> list[ClaimedJob]:
         """Return the claims that may start now. The caller must have a free slot for them, and release the others."""
         future = self._submit(claims)
-        try:
-            future.result(_WAIT_SECONDS)
-        except TimeoutError:
-            self._log.add(_TOO_SLOW)
+        while not (future.done() or all(self._find_stop(claim.lease_token) for claim in claims)):
+            with suppress(TimeoutError):
+                future.result(_CHECK_SECONDS)
         return self._list_startable(claims, future)
 
     async def arecord(self, claims: Sequence[ClaimedJob]) -> list[ClaimedJob]:
         future = self._submit(claims)
         try:
-            if not future.done():
-                await asyncio.wait_for(asyncio.wrap_future(future), _WAIT_SECONDS)
-        except TimeoutError:
-            self._log.add(_TOO_SLOW)
+            await asyncio.wrap_future(future)
         except asyncio.CancelledError:
-            future.cancel()
             return []
         return self._list_startable(claims, future)
-
-    def record_for_child(
-        self, claim: ClaimedJob, successes: Sequence[tuple[int, int]], reply: Callable[[bool], None]
-    ) -> None:
-        """Like ``record()``, but pass on from another thread whether the job may start. Successes are ID and token."""
-        self._successes.extend(successes)
-        self._submit([claim]).add_done_callback(lambda done: reply(bool(self._list_startable([claim], done))))
 
     def finish(self, result: AttemptResult, began: float) -> AttemptResult:
         """Remember a success until the next start. Otherwise a crash before its poll cycle would make a dead letter.
@@ -110,20 +89,12 @@ class StartRecorder:
 
     def _submit(self, claims: Sequence[ClaimedJob]) -> Future[set[int]]:
         future: Future[set[int]] = Future()
-        # A claim into a free slot has recorded the start already.
-        if prefetched := [claim for claim in claims if not claim.has_begun]:
-            self._requests.put((prefetched, future))
-        else:
-            future.set_result(set())
+        self._requests.put((claims, future))
         return future
 
     def _list_startable(self, claims: Sequence[ClaimedJob], future: Future[set[int]]) -> list[ClaimedJob]:
         recorded = future.result() if not future.cancel() and future.done() else set()
-        return [
-            claim
-            for claim in claims
-            if (claim.has_begun or claim.id in recorded) and not self._find_stop(claim.lease_token)
-        ]
+        return [claim for claim in claims if claim.id in recorded and not self._find_stop(claim.lease_token)]
 
     def _run(self) -> None:
         while True:
@@ -138,12 +109,20 @@ class StartRecorder:
                 return
 
     def _commit(self, claims: Sequence[ClaimedJob]) -> set[int]:
+        recorded: set[int] = set()
         try:
-            with self._borrow() as gateway:
-                return record_starts(gateway, claims, self._take_successes(), self._lease_seconds)
+            for pause in (0, RETRY_SECONDS):
+                if missing := [claim for claim in claims if claim.id not in recorded]:
+                    time.sleep(pause)
+                    with self._borrow() as gateway:
+                        recorded |= record_starts(gateway, missing, self._take_successes(), self._lease_seconds)
         except Exception as error:
-            self._log.add(f"Error: {describe_error(error)}")
-            return set()
+            if (now := time.monotonic()) - self._logged_at >= _LOG_INTERVAL_SECONDS:
+                self._logged_at = now
+                message = "Could not record the start of at-most-once jobs. They return to their queue."
+                telemetry.warning("worker.starts_not_recorded", f"{message} Error: {describe_error(error)}")
+            time.sleep(REST_SECONDS)
+        return recorded
 
     def _take_successes(self) -> list[ClaimedJob]:
         """Return the claims of the successes that no poll cycle has acknowledged yet."""

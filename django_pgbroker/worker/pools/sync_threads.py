@@ -1,16 +1,19 @@
 """Run the synchronous code of async handlers: ``sync_to_async`` and Django's async methods.
 
-asgiref would use one thread for the whole process. Here jobs share several, and each job is pinned to one of them.
+asgiref would use one thread for the whole process. Here jobs share several. A job stays in one of them, unless it would
+wait there while another is idle, and has left nothing in its database sessions.
 """
 
 import asyncio
+import math
 import os
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextvars import ContextVar
 from functools import partial
+from itertools import cycle
 from queue import SimpleQueue
 from typing import Any
 
@@ -25,12 +28,16 @@ from django_pgbroker.worker.handlers.hygiene import (
     wait_for_work,
 )
 from django_pgbroker.worker.handlers.interruption import Interruptible, StatementCanceller
+from django_pgbroker.worker.handlers.logins import TEST_SECONDS, SlotLogins
 from django_pgbroker.worker.handlers.shared_threads import SharedThread
 
 #: The fencing token of the current job, or 0.
 job_token: ContextVar[int] = ContextVar("pgbroker_job_token", default=0)
 
 _JOB_FINISHED = Stop(StopKind.CANCELLED, "job already finished")
+
+#: How long a call waits for its thread before it moves to an idle one.
+_MOVE_SECONDS = 0.02
 
 
 class _Call(Future[Any]):
@@ -41,6 +48,8 @@ class _Call(Future[Any]):
         self.token = token
         self.function = function
         self.region = Interruptible()
+        self.submitted_at = time.monotonic()
+        self.thread: _SyncThread | None = None
         self.on_late_cancel: Callable[[_Call], None] | None = None
         self.is_cancel_requested = False
         self.is_statement_cancelled = False
@@ -59,14 +68,19 @@ class _SyncThread:
 
     def __init__(self, name: str, is_running: Callable[[int], bool], *, keeps_connections: bool) -> None:
         self.name = name
+        #: How many running jobs are pinned here.
         self.load = 0
-        self._jobs = SharedThread(is_running)
+        #: When its connections were last known to work.
+        self.tested_at = -math.inf
+        #: The calls that no thread has taken, in order. Each is also in ``_calls``.
+        self.waiting: dict[_Call, None] = {}
+        self.jobs = SharedThread(is_running)
         self._keeps_connections = keeps_connections
         self._calls: SimpleQueue[_Call | None] = SimpleQueue()
         #: The call that the current thread has taken.
         self.call: _Call | None = None
-        #: Keeps a thread from being replaced once it has finished its call, because it may already be taking the next.
-        self._replacing = threading.Lock()
+        #: Held to change ``call``, so that a call isn't moved, nor a thread replaced, once the thread takes the next.
+        self.lock = threading.Lock()
         self._thread: threading.Thread | None = None
         self._abandoned: list[threading.Thread] = []
 
@@ -75,17 +89,27 @@ class _SyncThread:
         self._abandoned = [thread for thread in self._abandoned if thread.is_alive()]
         return len(self._abandoned)
 
+    @property
+    def backlog(self) -> int:
+        return len(self.waiting) + (self.call is not None)
+
+    @property
+    def is_connected(self) -> bool:
+        return time.monotonic() - self.tested_at < TEST_SECONDS
+
+    @property
+    def is_current(self) -> bool:
+        return self._thread is threading.current_thread()
+
     def submit(self, call: _Call) -> None:
+        call.thread, self.waiting[call] = self, None
         self._calls.put(call)
         if self._thread is None:
             self._start_thread()
 
-    def end_call(self) -> None:
-        self.load -= 1
-
     def stop(self, call: _Call) -> None:
         """Interrupt a call once, and replace its thread in case it doesn't end. That thread exits after the call."""
-        with self._replacing:
+        with self.lock:
             if self.call is call and self._thread is not None:
                 self.call = None
                 self._abandoned.append(self._thread)
@@ -105,8 +129,12 @@ class _SyncThread:
             self._thread.join(timeout_seconds)
 
     def _work(self) -> None:
-        while self._thread is threading.current_thread() and (call := wait_for_work(self._calls, time.monotonic())):
-            self.call = call
+        while self.is_current and (call := wait_for_work(self._calls, time.monotonic(), lambda: self.load)):
+            with self.lock:
+                if call not in self.waiting:
+                    continue
+                self.call = call
+                del self.waiting[call]
             if call.set_running_or_notify_cancel():
                 self._perform(call)
             else:
@@ -124,19 +152,19 @@ class _SyncThread:
             call.set_result(value)
 
     def _forget(self, call: _Call) -> None:
-        with self._replacing:
+        with self.lock:
             if self.call is call:
                 self.call = None
 
     def _call(self, call: _Call) -> Any:
-        self._jobs.switch_to(call.token)
+        self.jobs.switch_to(call.token)
         drop_dead_connections()
         process_id = os.getpid()
         try:
             try:
                 call.region.enter()
                 # Checked inside the region, so that a cancelled call either doesn't start or can be interrupted.
-                with self._jobs.keeping_settings(call.token):
+                with self.jobs.keeping_settings(call.token):
                     try:
                         value = None if call.is_cancel_requested else call.function()
                     finally:
@@ -163,7 +191,14 @@ class _SyncThread:
 class SyncThreads:
     """``count`` threads that keep their connections, and ``count`` more for ``asyncio.to_thread`` that do not."""
 
-    def __init__(self, count: int, statements: StatementCanceller, is_running: Callable[[int], bool]) -> None:
+    def __init__(
+        self,
+        count: int,
+        statements: StatementCanceller,
+        is_running: Callable[[int], bool],
+        logins: SlotLogins | None = None,
+    ) -> None:
+        self._logins = logins
         self._statements = statements
         self._is_running = is_running
         self._sensitive_threads = [
@@ -173,6 +208,12 @@ class SyncThreads:
             _SyncThread(f"pgbroker-loose-{each}", is_running, keeps_connections=False) for each in range(count)
         ]
         self._pinned: dict[int, _SyncThread] = {}
+        #: The jobs that can only use a thread whose connections work.
+        self._needing_connections: set[int] = set()
+        #: Held to pin a job, and to add or move its calls.
+        self._pinning = threading.RLock()
+        self._has_waiting = threading.Event()
+        self._is_closed = False
         self._callers: set[int] = set()
         #: The calls of finished jobs that are still running.
         self._stopped_calls: set[_Call] = set()
@@ -184,48 +225,121 @@ class SyncThreads:
         #: For all other calls.
         self.default_executor: ThreadPoolExecutor = _Executor(self.call_in_any_thread)
 
+    def start(self) -> None:
+        threading.Thread(target=self._balance, name="pgbroker-sync-balancer", daemon=True).start()
+
     def call_in_pinned_thread(self, function: Callable[[], Any]) -> Future[Any]:
         """Run a function in the current job's thread, which is assigned on its first call."""
         token = job_token.get()
-        if (pinned := self._pinned.get(token)) is None:
-            pinned = min(self._sensitive_threads, key=lambda thread: thread.load)
-            if self._is_running(token):
-                self._pinned[token] = pinned
-                pinned.load += 1
-        return self._submit(pinned, _Call(token, function))
+        with self._pinning:
+            if (pinned := self._pinned.get(token)) is None:
+                pinned = _find_least_busy(self._sensitive_threads)
+                if self._is_running(token):
+                    self._pin(token, pinned)
+            elif pinned.is_current:
+                raise RuntimeError("asyncio.run() inside sync_to_async() would deadlock. Use async_to_sync() there.")
+            return self._submit(pinned, _Call(token, function))
 
     def call_in_any_thread(self, function: Callable[[], Any]) -> Future[Any]:
         """Run a function in the least busy thread."""
-        token = job_token.get()
-        thread = min(self._other_threads, key=lambda thread: thread.load)
-        thread.load += 1
-        call = _Call(token, function)
-        call.add_done_callback(lambda _: thread.end_call())
-        return self._submit(thread, call)
+        return self._submit(_find_least_busy(self._other_threads), _Call(job_token.get(), function))
 
     def _submit(self, thread: _SyncThread, call: _Call) -> Future[Any]:
         if self._is_running(call.token):
             self._callers.add(call.token)
-            call.on_late_cancel = partial(self._stop_if_leaving, thread)
+            call.on_late_cancel = self._stop_if_leaving
         thread.submit(call)
+        if thread.backlog > 1 and not self._has_waiting.is_set():
+            self._has_waiting.set()
         return call
 
-    def _stop_if_leaving(self, thread: _SyncThread, call: _Call) -> None:
+    def _pin(self, token: int, thread: _SyncThread) -> None:
+        if previous := self._pinned.get(token):
+            previous.load -= 1
+        self._pinned[token] = thread
+        thread.load += 1
+
+    def reserve_connections(self, token: int) -> bool:
+        """Pin a job that is about to start to a thread whose connections work. Return ``False`` if none is known."""
+        with self._pinning:
+            if connected := [thread for thread in self._sensitive_threads if thread.is_connected]:
+                self._pin(token, _find_least_busy(connected))
+                self._needing_connections.add(token)
+        return bool(connected)
+
+    def log_in(self, thread: _SyncThread | None = None) -> Future[Any]:
+        """Test a thread's connections. The result says whether they work. Those that did last time come first."""
+        threads = self._sensitive_threads
+        with self._pinning:
+            return self._submit(
+                thread or min(threads, key=lambda each: (each.backlog, -each.tested_at)), _Call(0, self._test)
+            )
+
+    def _test(self) -> bool:
+        assert self._logins is not None
+        is_working = self._logins.log_in()
+        for thread in self._sensitive_threads:
+            if thread.is_current:
+                thread.tested_at = time.monotonic() if is_working else -math.inf
+        return is_working
+
+    def _balance(self) -> None:
+        while self._has_waiting.wait() and not self._is_closed:
+            self._has_waiting.clear()
+            time.sleep(_MOVE_SECONDS)
+            for threads in (self._sensitive_threads, self._other_threads):
+                with self._pinning:
+                    self._move_calls(threads)
+                if any(thread.waiting for thread in threads):
+                    self._has_waiting.set()
+
+    def _move_calls(self, threads: Sequence[_SyncThread]) -> None:
+        """Share the calls that have waited among the idle threads. The calls of one job stay together."""
+        if not (idle := [thread for thread in threads if not thread.backlog]):
+            return
+        connected = [thread for thread in idle if thread.is_connected]
+        targets, due_at = {False: cycle(idle), True: cycle(connected)}, time.monotonic() - _MOVE_SECONDS
+        needs_login = False
+        for source in (thread for thread in threads if thread not in idle):
+            with source.lock:
+                for call in [*source.waiting]:
+                    pinned = self._pinned.get(call.token) if threads is self._sensitive_threads else None
+                    target = pinned
+                    if pinned in (None, source):
+                        if call.submitted_at > due_at or (pinned and _is_bound(call.token, source)):
+                            continue
+                        if not (
+                            target := next(targets[bool(pinned) and call.token in self._needing_connections], None)
+                        ):
+                            needs_login = True
+                            continue
+                    assert target is not None
+                    if pinned:
+                        self._pin(call.token, target)
+                    del source.waiting[call]
+                    target.submit(call)
+        for thread in idle if needs_login else ():
+            self.log_in(thread)
+
+    def _stop_if_leaving(self, call: _Call) -> None:
         """A task can end before its cancellation reaches its call. ``leave`` misses a call that starts in between."""
-        if call.token in self._leaving:
-            self._stop(thread, call)
+        if call.token in self._leaving and call.thread:
+            self._stop(call.thread, call)
 
     def leave(self, token: int, *, is_stopped: bool) -> None:
         """Stop tracking a finished job. A thread that is still running one of its calls is interrupted and replaced."""
+        if pinned := self._pinned.get(token):
+            with self._pinning:
+                pinned = self._pinned.pop(token)
+                pinned.load -= 1
+                self._needing_connections.discard(token)
         if token not in self._callers:
             return
         self._callers.discard(token)
         self._leaving[token] = is_stopped
         asyncio.get_running_loop().call_soon(self._leaving.pop, token, None)
-        if pinned := self._pinned.pop(token, None):
-            pinned.load -= 1
-            if not pinned.load:  # Release the job's locks now. A call of no job ends the sessions.
-                pinned.submit(_Call(0, lambda: None))
+        if pinned and not pinned.load:  # Release the job's locks now. A call of no job ends the sessions.
+            pinned.submit(_Call(0, lambda: None))
         for thread, call in self._find_calls(token):
             self._stop(thread, call)
 
@@ -269,11 +383,20 @@ class SyncThreads:
         return sum(thread.hung_count for thread in (*self._sensitive_threads, *self._other_threads))
 
     def close(self, timeout_seconds: float) -> None:
-        until = time.monotonic() + timeout_seconds
+        until, self._is_closed = time.monotonic() + timeout_seconds, True
+        self._has_waiting.set()
         for thread in (*self._sensitive_threads, *self._other_threads):
             thread.close()
         for thread in (*self._sensitive_threads, *self._other_threads):
             thread.join(max(until - time.monotonic(), 0.0))
+
+
+def _find_least_busy(threads: Sequence[_SyncThread]) -> _SyncThread:
+    return min(threads, key=lambda thread: (thread.backlog, thread.load))
+
+
+def _is_bound(token: int, thread: _SyncThread) -> bool:
+    return (thread.call is not None and thread.call.token == token) or thread.jobs.has_session_of(token)
 
 
 class _Executor(ThreadPoolExecutor):

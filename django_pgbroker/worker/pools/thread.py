@@ -16,8 +16,10 @@ from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.runtime.db.job_sessions import own_sessions
 from django_pgbroker.worker.handlers.chunk import split_by_tenant, split_into_chunks
+from django_pgbroker.worker.handlers.event_loop import allow_blocking
 from django_pgbroker.worker.handlers.hygiene import wait_for_work
 from django_pgbroker.worker.handlers.interruption import Interruptible, StatementCanceller
+from django_pgbroker.worker.handlers.logins import SlotLogins
 from django_pgbroker.worker.handlers.stacks import format_stacks
 from django_pgbroker.worker.pools.base import Running, pop_all
 
@@ -56,12 +58,15 @@ class ThreadPool:
             [Sequence[ClaimedJob], Interruptible], list[AttemptResult]
         ] = lambda _claims, _region: [],
         chunks: Mapping[int, int] = MappingProxyType({}),
+        *,
+        logins: SlotLogins | None = None,
     ) -> None:
         self.capacity = capacity
         self._execute = execute
         self._deliver = deliver
         self._execute_chunk = execute_chunk
         self._chunks = chunks
+        self._logins = logins
         self._backlog: deque[ClaimedJob | _Chunk] = deque()
         self._wakeups: SimpleQueue[bool] = SimpleQueue()
         #: By fencing token. The code that removes an entry (its thread, or ``abandon``) is responsible for the outcome.
@@ -195,9 +200,10 @@ class ThreadPool:
         self._statements.stop()
 
     def _work(self, slot: _Slot) -> None:
-        backlog, running, region = self._backlog, self._running, slot.region
+        backlog, running, region, logins = self._backlog, self._running, slot.region, self._logins
         idle_since = 0.0
         own_sessions()
+        allow_blocking()
         while not (self._surplus and self._should_exit(slot.number)):
             try:
                 claim = backlog.popleft()
@@ -207,6 +213,11 @@ class ThreadPool:
                     continue
                 break
             idle_since = 0.0
+            claims = self._fill(claim) if isinstance(claim, _Chunk) else (claim,)
+            if logins and any(map(logins.are_needed, claims)) and not logins.are_working():
+                backlog.appendleft(claim)
+                logins.log_in_or_rest()
+                continue
             if isinstance(claim, _Chunk):
                 if not self._run_chunk(claim, slot):
                     break
@@ -221,7 +232,6 @@ class ThreadPool:
 
     def _run_chunk(self, chunk: _Chunk, slot: _Slot) -> bool:
         """Run one chunk. Return ``False`` if this thread was abandoned meanwhile."""
-        self._fill(chunk)
         began_at = time.monotonic()
         self._running.update({claim.lease_token: (claim, began_at, slot) for claim in chunk})
         results = self._execute_chunk(chunk, slot.region)
@@ -230,14 +240,14 @@ class ThreadPool:
             self._deliver(result)
         return len(own) == len(results)
 
-    def _fill(self, chunk: _Chunk) -> None:
+    def _fill(self, chunk: _Chunk) -> _Chunk:
         """Add the following claims of the backlog to the chunk while they fit."""
         type_id = chunk[0].job_type_id
         while len(chunk) < self._chunks[type_id]:
             try:
                 following = self._backlog.popleft()
             except IndexError:
-                return
+                break
             room = self._chunks[type_id] - len(chunk)
             if (
                 not isinstance(following, _Chunk)
@@ -246,5 +256,6 @@ class ThreadPool:
                 or len(split_by_tenant([chunk[0], following[0]])) > 1
             ):
                 self._backlog.appendleft(following)
-                return
+                break
             chunk += following
+        return chunk

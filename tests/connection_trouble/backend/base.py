@@ -1,7 +1,6 @@
 """A file named after an alias replaces its connection parameters. An empty one makes the token service fail.
 
-While a file named ``<alias>.slow`` exists, logins wait. ``<alias>.slow_test`` only holds the worker's test logins.
-``<alias>.test.json`` only replaces their parameters. Each login is recorded in ``<alias>.logins``.
+While a file named ``<alias>.slow`` exists, logins wait. Each login is recorded in ``<alias>.logins``.
 """
 
 import json
@@ -23,15 +22,12 @@ class TokenError(Exception):
 class DatabaseWrapper(base.DatabaseWrapper):
     def get_connection_params(self):
         folder = Path(settings.CELERY_FOLDER)
-        is_test = threading.current_thread().name == "pgbroker-database-test"
-        holds = [folder / f"{self.alias}.{suffix}" for suffix in (["slow", "slow_test"] if is_test else ["slow"])]
-        wait_until(lambda: not any(each.exists() for each in holds), "logins are fast again", seconds=120)
         with (folder / f"{self.alias}.logins").open("a") as logins:
             logins.write(f"{os.getpid()} {threading.current_thread().name}\n")
+        wait_until(lambda: not (folder / f"{self.alias}.slow").exists(), "logins are fast again", seconds=120)
         text = "{}"
-        for suffix in ["json", "test.json"] if is_test else ["json"]:
-            with suppress(FileNotFoundError):
-                text = (folder / f"{self.alias}.{suffix}").read_text()
+        with suppress(FileNotFoundError):
+            text = (folder / f"{self.alias}.json").read_text()
         if not text:
             raise TokenError("503")
         return super().get_connection_params() | json.loads(text)

@@ -29,7 +29,8 @@ class Delivery:
 
     def __init__(self, link: Link, task: Deliver, on_finish: Callable[["Delivery", Finished], None]) -> None:
         self.link = link
-        self.claim, self._task, *_ = task
+        self._start, self._task, *_ = task
+        self.claim = task.claim
         self.tag = f"{self.claim.id}.{self.claim.lease_token}"
         self.request: Any = None
         self._attempt: Attempt | None = None
@@ -60,7 +61,7 @@ class Delivery:
             self.settle(*self._settled)
 
     def follow(self, request: Any) -> None:
-        self.request, self._attempt = request, Attempt(request, self.finish)
+        self.request, self._attempt = request, Attempt(request, self.finish, self._start)
         request.request_dict["eta"] = self._eta
 
     @property

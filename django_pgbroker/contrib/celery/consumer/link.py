@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple, Self
 
+from django_pgbroker.contrib.celery.consumer.tickets import Start
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
@@ -141,6 +142,8 @@ class Finished(NamedTuple):
     is_reported: bool = True
     #: A retry that the task's process could not save.
     retry: TaskMessage | None = None
+    #: Whether the task hasn't started because its slot couldn't log in.
+    lacks_connection: bool = False
 
     @classmethod
     def of(cls, outcome: Outcome = Outcome.COMPLETED, state: JobState = JobState.COMPLETED, **fields: Any) -> Self:
@@ -166,12 +169,16 @@ class Ready(NamedTuple):
 
 
 class Deliver(NamedTuple):
-    """A task to run now. ``claim`` has no arguments. ``own_limit`` is the one that the sidecar has applied."""
+    """A task to run now. ``own_limit`` is the one that the sidecar has applied."""
 
-    claim: ClaimedJob
+    start: Start
     message: TaskMessage
     is_revoked: bool
     own_limit: OwnLimit | None = None
+
+    @property
+    def claim(self) -> ClaimedJob:
+        return self.start.claim
 
 
 class Offer(NamedTuple):

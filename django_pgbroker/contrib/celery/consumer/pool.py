@@ -29,7 +29,7 @@ from django_pgbroker.contrib.celery.consumer.link import (
     Resize,
     Terminate,
 )
-from django_pgbroker.contrib.celery.consumer.waits import TaskWaits
+from django_pgbroker.contrib.celery.consumer.tickets import Start, Ticket, Tickets
 from django_pgbroker.contrib.celery.names import job_type_name
 from django_pgbroker.contrib.celery.reporting import already_reported
 from django_pgbroker.contrib.celery.retries import make_cursor, read_attempt
@@ -43,12 +43,10 @@ from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.runtime.db.connections import describe_error
 from django_pgbroker.runtime.payloads import load_arguments
 from django_pgbroker.store.errors import BrokerUnavailable
-from django_pgbroker.store.leases import record_starts
 from django_pgbroker.store.progress import CURSOR, find_steps, record_step
 from django_pgbroker.tenancy import Scoped, scope_of_job
 from django_pgbroker.worker.handlers.events import log_outcome
 from django_pgbroker.worker.handlers.link import JobLink
-from django_pgbroker.worker.handlers.postponing import pause_seconds
 from django_pgbroker.worker.pools.base import Running, pop_all
 from django_pgbroker.worker.session import Session
 from django_pgbroker.worker.state import WorkerState
@@ -65,9 +63,6 @@ _MAX_UNANSWERED_CHECKS = 60
 #: The longest that an outcome waits for others.
 _COLLECT_SECONDS = 0.05
 
-#: The pause before a locked job is tried again. A heartbeat locks all jobs for about this long.
-_BUSY_SECONDS = 0.005
-
 #: How long an offer lasts. Only a task that was shorter than this leads to one.
 _OFFER_SECONDS = 0.03
 
@@ -75,9 +70,7 @@ _OFFER_SECONDS = 0.03
 class CeleryPool:
     """A ``Pool`` whose handlers run in Celery's worker. One thread of the sidecar does its work.
 
-    A job's start is committed before Celery gets it, together with the success of the job whose slot it takes. So after
-    a crash, no task that has started looks as if it hadn't, and at most one task per slot is in doubt. Tasks with
-    ``acks_late`` may run twice, so they skip that commit. Short ones are also offered before their slot is free.
+    The slots log in and record the starts. Short tasks with ``acks_late`` are offered before their slot is free.
     """
 
     kind = ExecutorKind.PROCESS
@@ -91,13 +84,17 @@ class CeleryPool:
         state: WorkerState,
         job_link: JobLink,
         may_begin: Callable[[ClaimedJob], bool],
+        *,
+        tickets: Tickets,
     ) -> None:
         self.capacity = 1
         self._link = link
+        self._issuer = tickets
+        #: By fencing token, for the jobs that are offered or delivered.
+        self._tickets: dict[int, Ticket] = {}
         self._waker, self._wakeups = Link.pair()
         link.setblocking(False)
         self._session = session
-        self._options = session.options
         self._directory = session.directory
         self._state = state
         self._job_link = job_link
@@ -112,13 +109,8 @@ class CeleryPool:
         self._max_offers = self._short_successes = self._unanswered_checks = 0
         self._retries: deque[tuple[ClaimedJob, str, AttemptResult]] = deque()
         self._results: list[AttemptResult] = []
-        #: The latest successes whose slots no recorded start has taken yet.
-        self._succeeded: list[ClaimedJob] = []
         self._borrow = session.connections.borrow
         self._report_at = self._offers_expire_at = self._compare_at = 0.0
-        self._connection_waits = TaskWaits(session.directory)
-        #: The outcomes of postponed tasks, each with the time until which it keeps a slot.
-        self._postponed: deque[tuple[float, AttemptResult]] = deque()
         self._is_failing = self._is_closed = self._has_worker_exited = False
 
     # -------------------------------------------------------------------------------------------- the Pool interface
@@ -168,22 +160,18 @@ class CeleryPool:
     # -------------------------------------------------------------------------------------------- the thread
 
     def _run(self) -> None:
-        wait_seconds, check_at = _CHECK_SECONDS, 0.0
+        check_at = 0.0
         while not self._is_closed:
             try:
-                is_expecting = self._results or self._offered or self._postponed
-                self._listen(min(wait_seconds, _COLLECT_SECONDS) if is_expecting else wait_seconds)
+                self._listen(_COLLECT_SECONDS if self._results or self._offered else _CHECK_SECONDS)
                 if (now := time.monotonic()) >= check_at:
                     self._check()
                     check_at = now + _CHECK_SECONDS
-                while self._postponed and self._postponed[0][0] <= now:
-                    self._results.append(self._postponed.popleft()[1])
                 self._save_retries()
-                wait_seconds = _CHECK_SECONDS if self._fill_slots() else _BUSY_SECONDS
+                self._fill_slots()
                 self._offer()
             except Exception as error:
                 self._fail(error)
-            # Last, or the poll cycle could lock these jobs before their success is recorded.
             self._report(time.monotonic())
 
     def _listen(self, wait_seconds: float) -> None:
@@ -214,6 +202,7 @@ class CeleryPool:
                 self._track(self._offered.pop(lease_token))
             case OfferResult(lease_token) if lease_token in self._offered:
                 self._backlog.appendleft(self._offered.pop(lease_token))
+                self._issuer.take_back(self._tickets.pop(lease_token))
                 self._short_successes = 0
             case Capacity():
                 self.capacity, self._max_offers = message.tasks, MAX_OFFERS if message.takes_offers else 0
@@ -230,7 +219,9 @@ class CeleryPool:
         self._results += map(release, self._offered.values())
         self._offered.clear()
         for claim, *_ in self.running():
-            result = self._decide_loss(claim) if claim.lease_token in started else release(claim)
+            # A task's own strategy can run it without a slot, but only one that may be repeated.
+            is_unstarted = self._tickets[claim.lease_token].withdraw() and self._is_at_most_once(claim)
+            result = self._decide_loss(claim) if claim.lease_token in started and not is_unstarted else release(claim)
             self._finish(Finished(result, is_reported=False))
 
     def _check(self) -> None:
@@ -275,33 +266,23 @@ class CeleryPool:
 
     # -------------------------------------------------------------------------------------------- starting tasks
 
-    def _fill_slots(self) -> bool:
-        """Deliver a job for each free slot. Return ``False`` if some were locked, and have to wait."""
+    def _fill_slots(self) -> None:
         claims = self._take_claims(self.capacity)
-        if not claims:
-            return True
         try:
-            loaded = [each for claim in claims.copy() if (each := self._load(claim, claims))]
-            prefetched = [claim for claim in claims if not claim.has_begun]
-            if prefetched and (self._succeeded or any(map(self._is_at_most_once, prefetched))):
-                with self._borrow() as gateway:
-                    recorded = record_starts(gateway, prefetched, self._succeeded, self._options.settings.lease_seconds)
-                self._succeeded = []
-                loaded = [each for each in loaded if each.claim.has_begun or each.claim.id in recorded]
-            for delivery in loaded:
-                self._track(delivery.claim)
-            self._link.send(*loaded)
-            self._is_failing = False
+            for claim in claims.copy():
+                if task := self._load(claim, claims):
+                    self._track(claims.pop(0))
+                    self._link.put(task)
+                    self._is_failing = False
         finally:
-            refused = [claim for claim in claims if claim.lease_token not in self._delivered]
-            self._backlog.extendleft(reversed(refused))
-        return not refused
+            self._backlog.extendleft(reversed(claims))
+            self._link.flush()
 
     def _offer(self) -> None:
         """Save each slot the wait for this thread between two short tasks."""
         if self._offered and time.monotonic() > self._offers_expire_at:
             self._link.send(None)  # Any message makes the worker decline the expired offers.
-        if not self._short_successes or self._succeeded:
+        if not self._short_successes:
             return
         if self._offered and self.capacity == 1:  # If those are declined, later offers would overtake them.
             return
@@ -320,7 +301,7 @@ class CeleryPool:
 
     def _take_claims(self, limit: int, *, is_offer: bool = False) -> list[ClaimedJob]:
         claims: list[ClaimedJob] = []
-        while self._backlog and len(claims) + len(self._delivered) + len(self._offered) + len(self._postponed) < limit:
+        while self._backlog and len(claims) + len(self._delivered) + len(self._offered) < limit:
             try:
                 claim = self._backlog.popleft()
             except IndexError:
@@ -330,16 +311,8 @@ class CeleryPool:
                 break
             if self._has_worker_exited or not self._may_begin(claim) or self._job_link.find_stop(claim.lease_token):
                 self._results.append(release(claim))
-            elif not (refusal := self._connection_waits.find_refusal(claim)):
-                claims.append(claim)
-            elif self._connection_waits.can_hold_every_type(refusal):
-                # Nearly all tasks need that database. Postponed, they would lose their order and start late.
-                self._connection_waits.log(claim, refusal)
-                self._backlog.appendleft(claim)
-                break
             else:
-                result = self._connection_waits.postpone(claim, refusal, has_started=False)
-                self._postponed.append((time.monotonic() + pause_seconds(result), result))
+                claims.append(claim)
         return claims
 
     def _load(self, claim: ClaimedJob, claims: list[ClaimedJob]) -> Deliver | None:
@@ -353,7 +326,10 @@ class CeleryPool:
                     revoked = is_revoked(message, claim, self._borrow)
                 throttle = self._session.options.throttles.get(job_type_name(message.task_name))
                 own_limit = OwnLimit(*throttle.limit) if throttle else None
-                return Deliver(claim._replace(arguments=None, headers=None), message, revoked, own_limit)
+                ticket = self._tickets[claim.lease_token] = self._issuer.issue()
+                bare = claim._replace(arguments=None, headers=None)
+                start = Start(bare, self._directory.database, job_type.at_most_once, ticket)
+                return Deliver(start, message, revoked, own_limit)
             except (psycopg.Error, BrokerUnavailable):
                 raise
             except Exception as error:
@@ -384,6 +360,10 @@ class CeleryPool:
     def _finish(self, finished: Finished) -> None:
         result = finished.result
         self._delivered.discard(result.lease_token)
+        if ticket := self._tickets.pop(result.lease_token, None):
+            self._issuer.take_back(ticket)
+        if finished.lacks_connection:
+            self._state.pause.request()
         if (running := self._running.pop(result.lease_token, None)) is None:
             return
         claim = running.claim
@@ -394,17 +374,13 @@ class CeleryPool:
         self._short_successes = min(self._short_successes + 1, self._max_offers) if is_short else 0
         if result.outcome is not Outcome.COMPLETED or claim.key_ids:
             self._report_at = 0.0
-        if result.outcome is Outcome.COMPLETED:
-            if self._is_at_most_once(claim):
-                self._succeeded = [*self._succeeded, claim][-self.capacity :]
-        elif result.outcome is not Outcome.RELEASED:
+        if result.outcome not in (Outcome.COMPLETED, Outcome.RELEASED):
             if not finished.is_reported and result.outcome is not Outcome.SNOOZED:
                 result = forbid_retry(result, self._directory.job_types[claim.job_type_id])
             elif result.next_state.is_finished and result.outcome is not Outcome.FAILED:
                 already_reported.append(claim.id)
             # Celery has logged the error, and a second one would reach the project's error tracker too.
             log_outcome(self._directory.identify(claim), claim, result, is_muted=finished.is_reported)
-        self._connection_waits.note_result(claim, result)
         if finished.retry:
             self._job_link.mark_has_steps(claim.id, claim.lease_token)
             self._retries.append((claim, json.dumps(make_cursor(claim, {}, finished.retry)), result))

@@ -31,6 +31,7 @@ from django_pgbroker.contrib.celery.consumer.link import (
     Stopped,
 )
 from django_pgbroker.contrib.celery.consumer.pool import CeleryPool
+from django_pgbroker.contrib.celery.consumer.tickets import Tickets
 from django_pgbroker.contrib.celery.job_types import (
     TaskJobType,
     find_job_type,
@@ -136,7 +137,8 @@ def make_options(
 class Sidecar:
     """Run a worker for each database, each with its link. ``control`` carries everything that isn't about one job."""
 
-    def __init__(self, app: Any, node: str, control: Link, *links: Link) -> None:
+    def __init__(self, app: Any, node: str, tickets: Tickets, control: Link, *links: Link) -> None:
+        self._tickets = tickets
         self._app = app
         self._node = node
         self._links = links
@@ -154,7 +156,7 @@ class Sidecar:
         worker_event.connect(self._on_worker_event)
         for alias, link in zip(get_settings().databases, self._links, strict=True):
             options = make_options(self._node, alias, Consuming(frozenset(), {}))
-            self._workers[alias] = Worker(options, make_process_pool=partial(CeleryPool, link))
+            self._workers[alias] = Worker(options, make_process_pool=partial(CeleryPool, link, tickets=self._tickets))
             _start_thread(self._run_worker, self._workers[alias])
         _start_thread(self._read_control)
         _start_thread(self._subscribe)

@@ -31,6 +31,8 @@ from django_pgbroker.contrib.celery.consumer.forking import fork
 from django_pgbroker.contrib.celery.consumer.link import Link
 from django_pgbroker.contrib.celery.consumer.rate_limits import RateLimits
 from django_pgbroker.contrib.celery.consumer.sidecar import Sidecar
+from django_pgbroker.contrib.celery.consumer.slots import start_tasks_in_slots
+from django_pgbroker.contrib.celery.consumer.tickets import Tickets
 from django_pgbroker.contrib.celery.internals import count_slots
 from django_pgbroker.contrib.celery.job_types import list_options
 from django_pgbroker.contrib.celery.queues import find_job_queue, load_default_name
@@ -120,6 +122,8 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         """Fork the sidecar, and wait until it has reached the database."""
         use_app(worker.app)
         connect_receivers()
+        start_tasks_in_slots(worker.pool)
+        self._tickets = Tickets()
         signals.task_received.connect(self._follow)
         signals.task_revoked.connect(self._on_revoked)
         self.control_queue = worker.app.control.mailbox.get_queue(worker.hostname).name
@@ -131,7 +135,9 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         self._links, self._control, self._unready = list(ours), ours[0], len(ours)
         os.register_at_fork(after_in_child=self._forget_links)
         with self._rate_limits.as_declared():
-            self._process = fork(worker, "sidecar", list(theirs), partial(Sidecar, worker.app, worker.hostname))
+            self._process = fork(
+                worker, "sidecar", list(theirs), partial(Sidecar, worker.app, worker.hostname, self._tickets)
+            )
         Transport.worker = self
         while self._unready:
             worker_state.maybe_shutdown()

@@ -32,7 +32,7 @@ from django_pgbroker.domain.failures.tracebacks import walk_leaves
 from django_pgbroker.domain.job_logs import LogLine
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
-from django_pgbroker.domain.states import OutcomeCause
+from django_pgbroker.domain.states import Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.db.forks import protect_forks
@@ -47,10 +47,11 @@ from django_pgbroker.runtime.tracing import flush_spans
 from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.worker.handlers.debugger import is_debugging_allowed, is_paused, keep_running
 from django_pgbroker.worker.handlers.executor import Executor
-from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, wait_for_work
+from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, clean_up_connections, wait_for_work
 from django_pgbroker.worker.handlers.interruption import StatementCanceller, release_logging_locks
 from django_pgbroker.worker.handlers.job_log import job_log
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, find_deadline
+from django_pgbroker.worker.handlers.logins import SlotLogins
 from django_pgbroker.worker.pools.base import pop_all
 from django_pgbroker.worker.pools.process.protocol import (
     ChildConfig,
@@ -246,7 +247,8 @@ class Child:
             errors = _import_like_worker(config)
         self._statements.start()
         self._directory.database = config.database
-        self._starts = ChildStarts(config, self._send)
+        self._starts = ChildStarts(config.database, config.lease_seconds)
+        self._logins = SlotLogins(self._directory, self._return_claims)
         self._link = ChildLink(self._page, self._send)
         if config.logs_jobs:
             self._job_logging.enter_context(job_log.enabled())
@@ -277,28 +279,40 @@ class Child:
                 if wait_for_work(self._wakeups, time.monotonic()):
                     continue
                 return
+            if self._logins.are_needed(claim) and not self._logins.are_working():
+                self._waiting.appendleft(claim)
+                self._logins.log_in_or_rest()
+                continue
+            try:
+                may_start = self._record_start(claim)
+            except Exception as error:
+                clean_up_connections(error)
+                self._waiting.appendleft(claim)
+                self._logins.note_failure(config.database, error)
+                self._logins.rest()
+                continue
             self._is_in_job = True
-            result = self._perform(claim)
+            result = self._execute(claim) if may_start else release(claim)
             self._is_in_job = False  # Before the outcome is sent, because the worker may then disconnect at once.
             self._link.flush()
             self._send(pack_result(result))
             self._page.end()
-            ran += result.refusal is None or result.refusal.has_started  # Stay for the result of a slow test.
+            ran += may_start
+            if result.outcome is Outcome.COMPLETED and self._directory.job_types[claim.job_type_id].at_most_once:
+                self._starts.succeeded.append(claim)
             if ran == config.max_jobs or self._executor.is_out_of_memory:
                 self._is_exiting = True
                 self._send(pack(Frame.RETIRED))
                 return
 
-    def _perform(self, claim: ClaimedJob) -> AttemptResult:
-        if claim.job_type_id not in self._directory.job_types:  # It was claimed before the worker knew that.
-            return release(claim)
-        if not self._directory.job_types[claim.job_type_id].at_most_once:
-            return self._execute(claim)
-        if not self._starts.record(claim):
-            return release(claim, OutcomeCause.START_NOT_RECORDED)
-        result = self._execute(claim)
-        self._starts.add_result(claim, result)
-        return result
+    def _record_start(self, claim: ClaimedJob) -> bool:
+        """Return whether the job may start."""
+        if (job_type := self._directory.job_types.get(claim.job_type_id)) is None:
+            return False  # It was claimed before the worker knew that its type is missing here.
+        return not job_type.at_most_once or self._starts.record([claim])
+
+    def _return_claims(self) -> None:
+        self._send(pack_object(Frame.NO_CONNECTION, [claim.lease_token for claim in pop_all(self._waiting)]))
 
     def _execute(self, claim: ClaimedJob) -> AttemptResult:
         token = claim.lease_token
@@ -366,17 +380,12 @@ class Child:
                 self._directory.queues = unpack_object(content)
             case Frame.MUTED:
                 self._muted = unpack_object(content)
-            case Frame.REFUSALS:
-                for refusal in unpack_object(content):  # Its outage may have ended long ago.
-                    self._executor.connection_waits.outages.add(refusal._replace(is_suspicion=True))
             case Frame.CLAIMS:
                 self._directory.worker_id = self._page.worker_id
                 self._waiting.extend(unpack_claims(content))
                 self._wakeups.put(True)
             case Frame.STACK:
                 self._stacks.reply()
-            case Frame.START:
-                self._starts.replies.put(unpack_object(content))
             case Frame.RECALL:
                 tokens = [claim.lease_token for claim in pop_all(self._waiting)]
                 self._send(pack_object(Frame.RECALL, (content, tokens)))

@@ -11,25 +11,23 @@ from contextlib import suppress
 from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import decide_after_child_death, interrupt, release
 from django_pgbroker.domain.executor_kinds import ExecutorKind
-from django_pgbroker.domain.failures.no_retry import can_repeat, forbid_retry
+from django_pgbroker.domain.failures.no_retry import forbid_retry
 from django_pgbroker.domain.failures.timeout_limit import limit_timeouts
 from django_pgbroker.domain.job_logs import LogLine
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
-from django_pgbroker.domain.refusals import DatabaseRefusal
-from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.registry import choose_retry_policy, choose_timeout_limit
-from django_pgbroker.runtime.db.alias_users import identify_type
 from django_pgbroker.runtime.declarations import deaths_before_quarantine
 from django_pgbroker.runtime.tracing import find_tracer
 from django_pgbroker.worker.handlers.events import log_outcome
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink
 from django_pgbroker.worker.handlers.log_capture import AddLine
+from django_pgbroker.worker.handlers.logins import REST_SECONDS
 from django_pgbroker.worker.pools.base import Running, pop_all
 from django_pgbroker.worker.pools.process.protocol import (
     ChildConfig,
     Frame,
-    pack_object,
     unpack_completed,
     unpack_object,
 )
@@ -57,8 +55,6 @@ _START_SECONDS = 10.0
 #: Where recalled claims go: to other children, or back to their queue.
 _TO_OTHERS, _TO_QUEUE = b"o", b"q"
 
-type RecordStart = Callable[[ClaimedJob, Sequence[tuple[int, int]], Callable[[bool], None]], None]
-
 
 class ProcessPool:
     """A ``Pool`` of child processes. One thread in the worker talks to all of them, and calls ``deliver``.
@@ -83,7 +79,7 @@ class ProcessPool:
         add_log_line: AddLine = lambda _claim, _line: None,
         list_muted: Callable[[], frozenset[int]] = frozenset,
         on_missing: Callable[[Mapping[int, str]], None] = lambda _missing: None,
-        record_start: RecordStart = lambda _claim, _successes, reply: reply(False),
+        on_refusal: Callable[[], None] = lambda: None,
     ) -> None:
         self.capacity = capacity
         self._directory = directory
@@ -95,8 +91,7 @@ class ProcessPool:
         self._deliver = deliver
         self._add_log_line = add_log_line
         self._list_muted = list_muted
-        self._record_start = record_start
-        self._refusals: tuple[DatabaseRefusal, ...] = ()
+        self._on_refusal = on_refusal
         self._backlog: deque[ClaimedJob] = deque()
         self._spawner = ProcessSpawner(capacity, config, self._register, on_missing)
         self._children = self._spawner.children
@@ -130,7 +125,7 @@ class ProcessPool:
     def take_backlog(self) -> list[ClaimedJob]:
         """Empty the backlog. Claims that wait inside a child are recalled, and delivered as released later."""
         claims = pop_all(self._backlog)
-        if any(len(child.held) > 1 for child in list(self._children)):
+        if any(child.has_waiting for child in list(self._children)):
             self._should_recall = True
             self._wake()
         return claims
@@ -238,7 +233,7 @@ class ProcessPool:
         if self._should_recall:
             self._should_recall = False
             for child in self._children:
-                if len(child.held) > 1 and not child.is_recalled:
+                if child.has_waiting and not child.is_recalled:
                     child.recall(_TO_QUEUE)
         for child in self._children:
             events = selectors.EVENT_READ | (selectors.EVENT_WRITE if child.has_unsent else 0)
@@ -272,12 +267,10 @@ class ProcessPool:
                 token, *line = unpack_object(content)
                 if claim := child.held.get(token):
                     self._add_log_line(claim, LogLine(*line))
-            case Frame.START:
-                token, successes = unpack_object(content)
-                if claim := child.held.get(token):
-                    self._record_start(
-                        claim, successes, lambda may_start: child.flush(pack_object(Frame.START, (token, may_start)))
-                    )
+            case Frame.NO_CONNECTION:
+                child.refused_at = time.monotonic()
+                self._take_recalled(child, _TO_OTHERS, unpack_object(content))
+                self._on_refusal()
             case Frame.FAILED:
                 child.failure = content.decode(errors="replace")
 
@@ -287,23 +280,8 @@ class ProcessPool:
         seconds = max(result.run_microseconds / 1_000_000, _MIN_SECONDS)
         self._handler_seconds += _SMOOTHING * (seconds - self._handler_seconds)
         self._stop_watching_heartbeat(token)
-        if (claim := child.held.pop(token, None)) is not None:
-            if result.refusal or self._refusals:
-                self._update_refusals(child, claim, result)
+        if child.held.pop(token, None) is not None:
             self._deliver(result)
-
-    def _update_refusals(self, child: ChildProcess, claim: ClaimedJob, result: AttemptResult) -> None:
-        """Keep a refusal for the other children, until a job that it holds back has run, or any if it names no type."""
-        if refusal := result.refusal:
-            if not any(each.covers(refusal) for each in self._refusals):
-                self._refusals += (refusal,)
-        elif result.outcome is not Outcome.RELEASED:
-            job_type, runs_once = identify_type(claim), not can_repeat(self._directory.job_types[claim.job_type_id])
-            # A job that its child got before the refusal proves nothing.
-            ended = [each for each in child.refusals if each.has_lost_job and runs_once]
-            self._refusals = tuple(
-                each for each in self._refusals if each.job_types and not (each.applies_to(job_type) or each in ended)
-            )
 
     def _take_recalled(self, child: ChildProcess, purpose: bytes, tokens: list[int]) -> None:
         child.is_recalled = False
@@ -323,18 +301,18 @@ class ProcessPool:
     def _send_claims(self) -> None:
         """Share the backlog among the children that are running out of jobs."""
         depth = min(max(int(_WORK_SECONDS / self._handler_seconds), 1), _MAX_HELD)
+        rested_at = time.monotonic() - REST_SECONDS
         short = [
             each
             for each in self._children[: self.capacity]
-            if each.is_ready and not each.is_retired and len(each.held) <= depth // 2
+            if each.is_ready and not each.is_retired and len(each.held) <= depth // 2 and each.refused_at < rested_at
         ]
-        short.sort(key=lambda child: len(child.held))
+        short.sort(key=lambda child: (len(child.held), child.refused_at))
         for position, child in enumerate(short):
             share = -(-len(self._backlog) // (len(short) - position))
             if claims := self._take_claims(min(depth - len(child.held), share)):
                 child.page.set_worker_id(self._directory.worker_id)
                 child.set_muted(self._list_muted())
-                child.set_refusals(self._refusals)
                 child.give(claims, self._directory.queues)
 
     def _take_claims(self, count: int) -> list[ClaimedJob]:

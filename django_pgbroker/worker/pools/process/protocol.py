@@ -28,12 +28,11 @@ _BEGUN_AT, _HEARTBEAT_AT, _CLOCK_OFFSET = range(3)
 
 
 class Frame(Enum):
-    """The worker sends the frames from CONFIG to RECALL, and the child the rest. RECALL and START get a reply."""
+    """The worker sends the frames from CONFIG to RECALL, and the child the rest. RECALL gets a reply."""
 
     CONFIG = b"b"
     QUEUES = b"q"
     MUTED = b"u"
-    REFUSALS = b"o"
     CLAIMS = b"c"
     STACK = b"s"
     RECALL = b"r"
@@ -45,7 +44,7 @@ class Frame(Enum):
     PROGRESS = b"p"
     HAS_STEPS = b"m"
     LOG = b"l"
-    START = b"t"
+    NO_CONNECTION = b"n"
 
 
 class ChildConfig(NamedTuple):
@@ -97,7 +96,7 @@ def unpack_claims(content: bytes) -> list[ClaimedJob]:
 
 def pack_result(result: AttemptResult) -> bytes:
     """Pack an outcome. A success without a result has a compact format."""
-    job_id, token, outcome, _, _, ran, value, _, reason, is_recorded, _, _ = result
+    job_id, token, outcome, _, _, ran, value, _, reason, is_recorded, _ = result
     if outcome is Outcome.COMPLETED and value is None and reason is None and not is_recorded:
         return pack(Frame.COMPLETED, _COMPLETED.pack(job_id, token, ran))
     return pack_object(Frame.RESULT, result)

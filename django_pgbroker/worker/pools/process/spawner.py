@@ -19,7 +19,6 @@ from django_pgbroker import telemetry
 from django_pgbroker.conf import Settings
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import ClaimedJob
-from django_pgbroker.domain.refusals import DatabaseRefusal
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.runtime.sent_messages import is_recording
@@ -78,6 +77,8 @@ class ChildProcess:
         self.is_retired = False
         self.has_run = False
         self.is_recalled = False
+        #: When its login last failed, on the monotonic clock.
+        self.refused_at = float("-inf")
         #: The token of the abandoned claim that the process was killed for.
         self.killed_for: int | None = None
         #: The error that it reported at startup.
@@ -86,7 +87,6 @@ class ChildProcess:
         self.missing: Mapping[int, str] = {}
         self._queue_count = 0
         self._muted: frozenset[int] = frozenset()
-        self.refusals: tuple[DatabaseRefusal, ...] = ()
         self._frames = FrameReader()
         self._outgoing = bytearray(pack_object(Frame.CONFIG, config))
         self._send_lock = threading.Lock()
@@ -118,6 +118,10 @@ class ChildProcess:
             return None
         return claim, current_job
 
+    @property
+    def has_waiting(self) -> bool:
+        return len(self.held) > (self.running is not None)
+
     # ------------------------------------------------------------------------------------------- frames
 
     def give(self, claims: Sequence[ClaimedJob], queues: Mapping[int, str]) -> None:
@@ -133,12 +137,6 @@ class ChildProcess:
         if fingerprints != self._muted:
             self._muted = fingerprints
             self.flush(pack_object(Frame.MUTED, fingerprints))
-
-    def set_refusals(self, refusals: tuple[DatabaseRefusal, ...]) -> None:
-        """Send the refusals that children have met, if there are new ones."""
-        if added := [each for each in refusals if each not in self.refusals]:
-            self.flush(pack_object(Frame.REFUSALS, added))
-        self.refusals = refusals
 
     def recall(self, purpose: bytes) -> None:
         """Ask for the claims that have not started. The reply echoes ``purpose``."""

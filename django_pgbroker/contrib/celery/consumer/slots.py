@@ -1,0 +1,92 @@
+"""Start a task in a slot of Celery's pool: log in, record the start, and only then call Celery's tracer."""
+
+import threading
+import time
+from collections.abc import Callable
+from contextvars import ContextVar
+from functools import cache, partial
+from typing import Any, NamedTuple
+
+from celery.exceptions import SoftTimeLimitExceeded
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.contrib.celery.consumer.spare_connections import MAX_UNUSED, SpareConnections, slot_connections
+from django_pgbroker.contrib.celery.consumer.tickets import Start
+from django_pgbroker.runtime.db.job_sessions import own_sessions
+from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, clean_up_connections
+from django_pgbroker.worker.handlers.logins import REST_SECONDS, Logins
+from django_pgbroker.worker.pools.process.starts import ChildStarts
+
+
+class NotStarted(NamedTuple):
+    """Replaces the tracer's return value."""
+
+    lacks_connection: bool = False
+
+
+#: Set while the main process passes a task to the pool.
+dispatched_start: ContextVar[Start | None] = ContextVar("pgbroker_dispatched_start", default=None)
+
+
+def start_tasks_in_slots(pool: Any) -> None:
+    """Celery has no hook that can keep a task from starting. Call this before its consumer reads the method."""
+    pool.apply_async = partial(_apply_async, pool.apply_async)
+
+
+def _apply_async(apply_async: Callable[..., Any], target: Any, args: Any = None, *more: Any, **options: Any) -> Any:
+    if start := dispatched_start.get():
+        dispatched_start.set(None)
+        target, args = _run, (start, target, *(args or ()))
+    return apply_async(target, args, *more, **options)
+
+
+class _Slots:
+    """What the slots of one process share for the tasks of one database."""
+
+    def __init__(self, database: str) -> None:
+        self.logins = Logins(database)
+        self.starts = ChildStarts(database, get_settings().lease_seconds)
+        self.spares = SpareConnections(self.logins.aliases)
+        #: A thousand greenlets must not all log in at once.
+        self.starting = threading.Semaphore(MAX_UNUSED)
+
+    def begin(self, start: Start) -> NotStarted | None:
+        own_sessions()  # Celery leaves sessions open in Django's pool, and with CELERY_DB_REUSE_MAX.
+        check_pooled_connections()
+        with self.starting:
+            self.spares.take()
+            if not self.logins.log_in():
+                return NotStarted(lacks_connection=True)
+            try:
+                claims = [start.claim] if start.at_most_once else []
+                if (claims or self.starts.succeeded) and not self.starts.record(claims):
+                    return NotStarted()
+            except Exception as error:
+                clean_up_connections(error)
+                self.logins.note_failure(start.database, error)
+                return NotStarted(lacks_connection=True)
+            self.spares.hold()
+        return None if start.ticket.use() else NotStarted()
+
+
+_find_slots = cache(_Slots)
+
+
+def _run(start: Start, trace: Callable[..., Any], *args: Any, **options: Any) -> Any:
+    slots = _find_slots(start.database)
+    token = slot_connections.set(slots.spares)
+    try:
+        try:
+            returned = slots.begin(start)
+            if returned and returned.lacks_connection:
+                time.sleep(REST_SECONDS)
+        except SoftTimeLimitExceeded:
+            return NotStarted(lacks_connection=True)
+        if returned is None:
+            returned = trace(*args, **options)
+            if start.at_most_once and not returned[0]:
+                slots.starts.succeeded.append(start.claim)
+        return returned
+    finally:
+        slot_connections.reset(token)
+        slots.spares.put_back()
