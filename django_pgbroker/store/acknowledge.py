@@ -20,7 +20,7 @@ def send_acknowledge_jobs(
 ) -> psycopg.Cursor[Any]:
     """Send ``acknowledge_jobs`` without waiting. Read the result with ``read_ack_report()``."""
     results = storable_results(gateway.connection, results)
-    ids, tokens, outcomes, next_states, delays, run_microseconds, return_values, errors, reasons, _, causes, _ = zip(
+    ids, tokens, outcomes, next_states, delays, run_microseconds, return_values, errors, reasons, _, causes = zip(
         *sorted(results, key=itemgetter(0)), strict=True
     )
     return gateway.send(
@@ -45,7 +45,7 @@ def send_acknowledge_jobs(
 def send_acknowledge_successes(gateway: Gateway, results: Sequence[AttemptResult]) -> psycopg.Cursor[Any]:
     """Acknowledge completed jobs at less cost. Retry those reported as busy with ``send_acknowledge_jobs``."""
     results = storable_results(gateway.connection, results)
-    ids, tokens, _, _, _, run_microseconds, return_values, _, reasons, _, _, _ = zip(
+    ids, tokens, _, _, _, run_microseconds, return_values, _, reasons, _, _ = zip(
         *sorted(results, key=itemgetter(0)), strict=True
     )
     return gateway.send(
