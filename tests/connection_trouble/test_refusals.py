@@ -163,7 +163,7 @@ def test_runs_and_final_state(site, start, failing, send, *, cause, alias):
             assert read_endings(site, handles) == dict.fromkeys(KINDS, FAILED)
             return
         wait_until_jobs_wait(site, [*handles.values()])
-        assert not site.records
+        assert not set(site.records) & set(KINDS)
 
     assert read_endings(site, handles) == dict.fromkeys(KINDS, RAN_ONCE)
     assert Execution.objects.filter(job_id__in=[each.id for each in handles.values()]).count() == len(KINDS)
@@ -179,7 +179,7 @@ def test_jobs_keep_their_order(site, start, failing, send, *, kind, pool):
         handles = {name: send(kind, name) for name in "012345"}
         wait_until_jobs_wait(site, [*handles.values()])
     assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
-    assert site.records == [*handles]
+    assert [each for each in site.records if each in handles] == [*handles]
 
 
 @pytest.mark.parametrize("kind", ["thread_once", "async_once", "ours", "theirs"])
@@ -259,7 +259,7 @@ def test_tasks_without_queries_share_their_logins_and_then_keep_no_connection(si
 def test_many_greenlets_without_queries_keep_few_connections(site, start, send, databases):
     start("theirs", pool="gevent", slots=40)
     handles = {str(number): send("theirs", str(number), task="write_later") for number in range(40)}
-    wait_until(lambda: len(site.records) == 40, "all tasks are running")
+    wait_until(lambda: sum(each.endswith("waits") for each in site.records) == 40, "all tasks are running")
     wait_until(lambda: count_slot_connections({"default": databases["default"]}) <= 8, "few are connected")
     site.finish("go")
     assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)

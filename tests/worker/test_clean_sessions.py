@@ -59,6 +59,9 @@ def configure(broker_database, monkeypatch, django_db_blocker):
         keys = {"ENGINE": "django.db.backends.postgresql", "CONN_MAX_AGE": 0, **keys}
         monkeypatch.setitem(connections.settings, alias, {**connection.settings_dict, **keys})
         aliases.append(alias)
+        if alias != "default":
+            with suppress(AttributeError):
+                del connections[alias]
 
     configure()
     with django_db_blocker.unblock():

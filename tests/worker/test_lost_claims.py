@@ -87,7 +87,8 @@ def test_lease_keeper_reports_token_of_lost_claim(declare, gateway, other_gatewa
     state = WorkerState(Stopping())
     state.in_flight.add([old])
     shared = Mock(borrow=lambda within: nullcontext(gateway))
-    keeper = LeaseKeeper(Mock(options=WorkerOptions(parse_queues("default")), worker_id=1, connections=shared), state)
+    options, directory = WorkerOptions(parse_queues("default")), Mock(at_most_once_type_ids=())
+    keeper = LeaseKeeper(Mock(options=options, worker_id=1, connections=shared, directory=directory), state)
     keeper.start(
         Mock(
             capacity=1, running_ids=set, mark_lost=lambda *claim: reported.append(claim), mark_cancelled=reported.append

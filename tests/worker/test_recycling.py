@@ -20,7 +20,7 @@ MEBIBYTE = 1_048_576
 
 def test_worker_without_limits_is_not_recycled():
     recycling = Recycler(None, None, max_hung=5)
-    assert all(recycling.may_begin() for _ in range(1000))
+    assert all(recycling.may_begin(token) for token in range(1000))
     recycling.record_finished(1000)
     assert not recycling.is_exhausted
     assert not recycling.check(4, is_idle=True)
@@ -28,7 +28,7 @@ def test_worker_without_limits_is_not_recycled():
 
 def test_max_jobs_limits_starts_and_recycles_once_all_are_recorded():
     recycling = Recycler(2, None, max_hung=5)
-    assert [recycling.may_begin() for _ in range(3)] == [True, True, False]
+    assert [recycling.may_begin(token) for token in range(3)] == [True, True, False]
     assert recycling.is_exhausted
     assert not recycling.check(0, is_idle=False)
     assert recycling.check(0, is_idle=True)

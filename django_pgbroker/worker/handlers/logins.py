@@ -16,6 +16,7 @@ from django.db import DEFAULT_DB_ALIAS, connections
 from django_pgbroker import telemetry
 from django_pgbroker.domain.failures.no_retry import is_final_attempt
 from django_pgbroker.domain.failures.tracebacks import quote_error
+from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.runtime.db.django_connections import discard_connection
 from django_pgbroker.runtime.db.job_sessions import ignore_use
@@ -59,15 +60,15 @@ class Logins:
         is_tested = time.monotonic() - self._replied_at.get(wrapper, -math.inf) < TEST_SECONDS
         return is_tested and wrapper.connection is not None and not is_dead(wrapper)
 
-    def log_in(self) -> bool:
-        """Open or test the connections. Return whether they all work, and otherwise log why."""
+    def log_in(self, about: JobIdentity) -> bool:
+        """Open or test the connections for a job. Return whether they all work, and otherwise log why."""
         for wrapper in map(connections.__getitem__, self.aliases):
             try:
                 if not (self._is_working(wrapper) or self._test(wrapper)):
                     return False
             except Exception as error:  # A backend can raise anything, for example if its token service is down.
                 discard_connection(wrapper)
-                self.note_failure(wrapper.alias, error)
+                self.note_failure(about, wrapper.alias, error)
                 return False
         return True
 
@@ -87,7 +88,7 @@ class Logins:
         self._replied_at[wrapper] = time.monotonic()
         return True
 
-    def note_failure(self, alias: str, error: Exception) -> None:
+    def note_failure(self, about: JobIdentity, alias: str, error: Exception) -> None:
         self._failed_at = now = time.monotonic()
         if now - self._logged_at >= _LOG_INTERVAL_SECONDS:
             self._logged_at = now
@@ -95,7 +96,7 @@ class Logins:
                 f"Jobs that can't be retried are waiting for a connection to the database {alias!r}. If its password "
                 f"has changed, restart the worker with the new one. Error: {quote_error(error)}"
             )
-            telemetry.warning("job.connection_unavailable", message, alias=alias)
+            telemetry.warning("job.connection_unavailable", message, about=about, alias=alias)
 
 
 class SlotLogins(Logins):
@@ -110,8 +111,8 @@ class SlotLogins(Logins):
         job_type = self._directory.job_types.get(claim.job_type_id)
         return job_type is not None and is_final_attempt(claim, job_type)
 
-    def log_in_or_rest(self) -> None:
-        if not self.log_in():
+    def log_in_or_rest(self, claim: ClaimedJob) -> None:
+        if not self.log_in(self._directory.identify(claim)):
             self.rest()
 
     def rest(self) -> None:

@@ -17,7 +17,10 @@ _MAX_TASKS = 10
 
 #: The modules that call handlers. Their frames, and those before them, are the same for every job.
 _WORKER = Path(__file__).parent.parent
-_CALLERS = {str(_WORKER / name) for name in ("handlers/executor.py", "handlers/middleware.py", "pools/sync_threads.py")}
+_CALLERS = {
+    str(_WORKER / name)
+    for name in ("handlers/executor.py", "handlers/middleware.py", "handlers/event_loop.py", "pools/sync_threads.py")
+}
 
 _DUMPED_FRAME = re.compile(r'^  File "(.*)", line (\d+) in (.*)$', re.MULTILINE)
 

@@ -281,10 +281,10 @@ class AsyncioPool:
             if (
                 self._logins
                 and self._logins.are_needed(claim)
-                and not self._threads.reserve_connections(claim.lease_token)
+                and not self._threads.reserve_connections(claim.lease_token, self._identify(claim))
             ):
                 self._backlog.appendleft(claim)
-                self._log_in()
+                self._log_in(claim)
                 break
             entry = self._running[claim.lease_token] = _Entry(claim, loop_thread)
             asyncio.Task(self._work(entry), loop=loop_thread.loop, context=loop_thread.context.copy(), eager_start=True)
@@ -293,10 +293,10 @@ class AsyncioPool:
             return
         self._is_starting_jobs = False
 
-    def _log_in(self) -> None:
+    def _log_in(self, claim: ClaimedJob) -> None:
         if not self._is_logging_in:
             self._is_logging_in = True
-            self._threads.log_in().add_done_callback(self._after_login)
+            self._threads.log_in(self._identify(claim)).add_done_callback(self._after_login)
 
     def _after_login(self, login: Future[bool]) -> None:
         """Called in the thread that has logged in."""

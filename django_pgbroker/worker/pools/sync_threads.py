@@ -19,6 +19,7 @@ from typing import Any
 
 from django.db import connections
 
+from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.worker.handlers.hygiene import (
     OpenTransaction,
@@ -209,7 +210,7 @@ class SyncThreads:
         ]
         self._pinned: dict[int, _SyncThread] = {}
         #: The jobs that can only use a thread whose connections work.
-        self._needing_connections: set[int] = set()
+        self._needing_connections: dict[int, JobIdentity] = {}
         #: Held to pin a job, and to add or move its calls.
         self._pinning = threading.RLock()
         self._has_waiting = threading.Event()
@@ -259,25 +260,23 @@ class SyncThreads:
         self._pinned[token] = thread
         thread.load += 1
 
-    def reserve_connections(self, token: int) -> bool:
+    def reserve_connections(self, token: int, about: JobIdentity) -> bool:
         """Pin a job that is about to start to a thread whose connections work. Return ``False`` if none is known."""
         with self._pinning:
             if connected := [thread for thread in self._sensitive_threads if thread.is_connected]:
                 self._pin(token, _find_least_busy(connected))
-                self._needing_connections.add(token)
+                self._needing_connections[token] = about
         return bool(connected)
 
-    def log_in(self, thread: _SyncThread | None = None) -> Future[Any]:
+    def log_in(self, about: JobIdentity, thread: _SyncThread | None = None) -> Future[Any]:
         """Test a thread's connections. The result says whether they work. Those that did last time come first."""
-        threads = self._sensitive_threads
         with self._pinning:
-            return self._submit(
-                thread or min(threads, key=lambda each: (each.backlog, -each.tested_at)), _Call(0, self._test)
-            )
+            thread = thread or min(self._sensitive_threads, key=lambda each: (each.backlog, -each.tested_at))
+            return self._submit(thread, _Call(0, partial(self._test, about)))
 
-    def _test(self) -> bool:
+    def _test(self, about: JobIdentity) -> bool:
         assert self._logins is not None
-        is_working = self._logins.log_in()
+        is_working = self._logins.log_in(about)
         for thread in self._sensitive_threads:
             if thread.is_current:
                 thread.tested_at = time.monotonic() if is_working else -math.inf
@@ -299,27 +298,26 @@ class SyncThreads:
             return
         connected = [thread for thread in idle if thread.is_connected]
         targets, due_at = {False: cycle(idle), True: cycle(connected)}, time.monotonic() - _MOVE_SECONDS
-        needs_login = False
+        held_back: JobIdentity | None = None
         for source in (thread for thread in threads if thread not in idle):
             with source.lock:
                 for call in [*source.waiting]:
-                    pinned = self._pinned.get(call.token) if threads is self._sensitive_threads else None
-                    target = pinned
+                    pinned = target = self._pinned.get(call.token) if threads is self._sensitive_threads else None
                     if pinned in (None, source):
                         if call.submitted_at > due_at or (pinned and _is_bound(call.token, source)):
                             continue
-                        if not (
-                            target := next(targets[bool(pinned) and call.token in self._needing_connections], None)
-                        ):
-                            needs_login = True
+                        needing = self._needing_connections.get(call.token) if pinned else None
+                        if (target := next(targets[bool(needing)], None)) is None:
+                            held_back = needing
                             continue
                     assert target is not None
                     if pinned:
                         self._pin(call.token, target)
                     del source.waiting[call]
                     target.submit(call)
-        for thread in idle if needs_login else ():
-            self.log_in(thread)
+        if held_back:
+            for thread in idle:
+                self.log_in(held_back, thread)
 
     def _stop_if_leaving(self, call: _Call) -> None:
         """A task can end before its cancellation reaches its call. ``leave`` misses a call that starts in between."""
@@ -332,7 +330,7 @@ class SyncThreads:
             with self._pinning:
                 pinned = self._pinned.pop(token)
                 pinned.load -= 1
-                self._needing_connections.discard(token)
+                self._needing_connections.pop(token, None)
         if token not in self._callers:
             return
         self._callers.discard(token)

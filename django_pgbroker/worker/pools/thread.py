@@ -216,7 +216,7 @@ class ThreadPool:
             claims = self._fill(claim) if isinstance(claim, _Chunk) else (claim,)
             if logins and any(map(logins.are_needed, claims)) and not logins.are_working():
                 backlog.appendleft(claim)
-                logins.log_in_or_rest()
+                logins.log_in_or_rest(claims[0])
                 continue
             if isinstance(claim, _Chunk):
                 if not self._run_chunk(claim, slot):

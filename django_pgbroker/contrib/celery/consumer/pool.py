@@ -328,7 +328,9 @@ class CeleryPool:
                 own_limit = OwnLimit(*throttle.limit) if throttle else None
                 ticket = self._tickets[claim.lease_token] = self._issuer.issue()
                 bare = claim._replace(arguments=None, headers=None)
-                start = Start(bare, self._directory.database, job_type.at_most_once, ticket)
+                start = Start(
+                    bare, self._directory.identify(claim), self._directory.database, job_type.at_most_once, ticket
+                )
                 return Deliver(start, message, revoked, own_limit)
             except (psycopg.Error, BrokerUnavailable):
                 raise

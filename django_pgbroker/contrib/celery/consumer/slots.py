@@ -55,7 +55,7 @@ class _Slots:
         check_pooled_connections()
         with self.starting:
             self.spares.take()
-            if not self.logins.log_in():
+            if not self.logins.log_in(start.about):
                 return NotStarted(lacks_connection=True)
             try:
                 claims = [start.claim] if start.at_most_once else []
@@ -63,7 +63,7 @@ class _Slots:
                     return NotStarted()
             except Exception as error:
                 clean_up_connections(error)
-                self.logins.note_failure(start.database, error)
+                self.logins.note_failure(start.about, start.database, error)
                 return NotStarted(lacks_connection=True)
             self.spares.hold()
         return None if start.ticket.use() else NotStarted()

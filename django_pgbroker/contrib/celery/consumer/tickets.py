@@ -10,6 +10,7 @@ import tempfile
 from collections import deque
 from typing import IO, NamedTuple
 
+from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import ClaimedJob
 
 #: Far more than a worker holds at once.
@@ -39,6 +40,7 @@ class Start(NamedTuple):
     """What a slot needs to start a task. ``claim`` has no arguments."""
 
     claim: ClaimedJob
+    about: JobIdentity
     database: str
     at_most_once: bool
     ticket: Ticket

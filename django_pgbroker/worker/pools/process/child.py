@@ -281,14 +281,14 @@ class Child:
                 return
             if self._logins.are_needed(claim) and not self._logins.are_working():
                 self._waiting.appendleft(claim)
-                self._logins.log_in_or_rest()
+                self._logins.log_in_or_rest(claim)
                 continue
             try:
                 may_start = self._record_start(claim)
             except Exception as error:
                 clean_up_connections(error)
                 self._waiting.appendleft(claim)
-                self._logins.note_failure(config.database, error)
+                self._logins.note_failure(self._directory.identify(claim), config.database, error)
                 self._logins.rest()
                 continue
             self._is_in_job = True
