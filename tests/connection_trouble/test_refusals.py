@@ -13,7 +13,7 @@ import pytest
 from django_pgbroker import JobState, enqueue
 from django_pgbroker.models import Execution, Job
 from tests.celery_broker.helpers import job_of
-from tests.fixtures.worker_logs import CONNECTION_ERRORS
+from tests.fixtures.worker_logs import CONNECTION_ERRORS, KILLED_CHILD_ERRORS, TIME_LIMIT_ERRORS
 from tests.maintenance.waiting import wait_until
 from tests.row_level_security.roles import run_sql
 from tests.worker_processes.processes import database_of_this_run
@@ -208,7 +208,7 @@ def hang_in_login(site, send, kinds, **options):
     return handles
 
 
-@pytest.mark.expects_errors("lease.", "worker.lost", "WorkerLostError", "Process ")
+@pytest.mark.expects_errors(*KILLED_CHILD_ERRORS)
 @pytest.mark.parametrize("end", ["kill", "kill the main process", "cold shutdown"])
 def test_jobs_that_never_began_return_to_their_queue(site, start, send, end):
     start("ours", "theirs", HEARTBEAT_SECONDS=0.5, LEASE_SECONDS=4)
@@ -234,7 +234,7 @@ def test_jobs_that_never_began_return_to_their_queue(site, start, send, end):
     assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
 
 
-@pytest.mark.expects_errors("TimeLimitExceeded", "Process ", "Timed out")
+@pytest.mark.expects_errors(*TIME_LIMIT_ERRORS)
 @pytest.mark.parametrize("limit", ["time_limit", "soft_time_limit"])
 def test_a_login_that_outlasts_a_time_limit_does_not_fail_the_task(site, start, send, limit):
     start("theirs")

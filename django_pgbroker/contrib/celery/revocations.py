@@ -30,6 +30,7 @@ from django_pgbroker.operations.actions.jobs import cancel_jobs
 from django_pgbroker.operations.databases import list_open_transactions, open_caller_gateway
 from django_pgbroker.operations.queries.tags import jobs_for
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.db.job_sessions import ignoring_use
 from django_pgbroker.runtime.db.shared_connection import Borrow
 from django_pgbroker.runtime.names import create_missing_tenant
 from django_pgbroker.store.gateway import CallerGateway, autocommit
@@ -103,7 +104,7 @@ def _query[T](connect: Borrow | None, statement: Callable[..., T], *args: object
 
     def run() -> T:
         gateway = CallerGateway(get_settings().database)
-        with autocommit(gateway.connection):
+        with ignoring_use(gateway.connection), autocommit(gateway.connection):
             return statement(gateway, *args)
 
     return use_database(run)

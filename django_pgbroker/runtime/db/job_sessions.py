@@ -5,7 +5,8 @@ A reset takes one round trip, and only a connection that has been used needs one
 
 import threading
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
 
@@ -266,10 +267,14 @@ def reset_pooled(alias: str, raw: Raw) -> None:
         session.reset(raw)
 
 
-def ignore_use(wrapper: Any) -> None:
-    """Don't count the worker's own statements between two jobs as a use."""
+@contextmanager
+def ignoring_use(wrapper: Any) -> Iterator[None]:
+    """Don't count the worker's own statements, or its login, as a job's use of the connection."""
+    before = _find_session(wrapper)
+    flags = (before.has_settings, before.has_objects) if before else (False, False)
+    yield
     if session := _find_session(wrapper):
-        session.has_settings = session.has_objects = False
+        session.has_settings, session.has_objects = flags
 
 
 connection_created.connect(_watch)

@@ -19,7 +19,7 @@ from django_pgbroker.domain.failures.tracebacks import quote_error
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.runtime.db.django_connections import discard_connection
-from django_pgbroker.runtime.db.job_sessions import ignore_use
+from django_pgbroker.runtime.db.job_sessions import ignoring_use
 from django_pgbroker.store.gateway import run_directly
 from django_pgbroker.store.statement import ON_PRIMARY
 from django_pgbroker.worker.handlers.hygiene import is_dead
@@ -78,8 +78,8 @@ class Logins:
         if wrapper.connection is None:
             if time.monotonic() - self._failed_at < TEST_SECONDS:
                 return False
-            wrapper.ensure_connection()
-            ignore_use(wrapper)
+            with ignoring_use(wrapper):
+                wrapper.ensure_connection()
         if wrapper.vendor == "postgresql":
             # Always ask, because a pooler accepts logins while its server refuses them.
             is_read_only = run_directly(wrapper.connection, _IS_READ_ONLY).get_value(0, 0) == b"on"

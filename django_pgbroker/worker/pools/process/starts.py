@@ -5,7 +5,7 @@ from collections import deque
 from contextlib import suppress
 
 from django_pgbroker.domain.records import ClaimedJob
-from django_pgbroker.runtime.db.job_sessions import ignore_use
+from django_pgbroker.runtime.db.job_sessions import ignoring_use
 from django_pgbroker.store.gateway import CallerGateway, autocommit
 from django_pgbroker.store.leases import record_starts
 from django_pgbroker.tenancy import all_tenants
@@ -37,7 +37,6 @@ class ChildStarts:
 
     def _commit(self, claims: list[ClaimedJob], succeeded: list[ClaimedJob]) -> bool:
         gateway = CallerGateway(self._database)
-        with all_tenants(), autocommit(gateway.connection):
+        with all_tenants(), ignoring_use(gateway.connection), autocommit(gateway.connection):
             started = record_starts(gateway, claims, succeeded, self._lease_seconds)
-        ignore_use(gateway.connection)
         return all(claim.id in started for claim in claims)
