@@ -66,7 +66,7 @@ def disconnect(database):
 
 
 def count_slot_connections(databases):
-    query = "select count(*) from pg_stat_activity where usename = any (%s) and not starts_with(application_name, 'pgbroker')"
+    query = "select count(*) from pg_stat_activity where usename = any (%s) and application_name !~ '^pgbroker'"
     return run_sql(query, [[each["USER"] for each in databases.values()]])[0][0]
 
 
