@@ -9,6 +9,7 @@ import pytest
 
 from django_pgbroker.contrib.celery.consumer import pool, step
 from django_pgbroker.contrib.celery.consumer.link import Capacity, Deliver, Finished, Link, OfferResult
+from django_pgbroker.contrib.celery.consumer.tickets import Start
 from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.domain.states import JobState, Outcome
 from tests.worker.claims import make_claim
@@ -23,16 +24,14 @@ class Sidecar(pool.CeleryPool):
         state = Mock()
         self.outcomes, self.answers = [], set()
         state.inbox.put = self.outcomes.append
-        super().__init__(link, Mock(), state, Mock(find_stop=lambda token: None), lambda claim: True)
+        super().__init__(link, Mock(), state, Mock(find_stop=lambda token: None), lambda claim: True, tickets=Mock())
 
     def _is_at_most_once(self, claim):
         return False
 
-    def _find_refusal(self, claim):
-        return None
-
     def _load(self, claim, claims):
-        return Deliver(claim, None, False)
+        self._tickets[claim.lease_token] = None
+        return Deliver(Start(claim, None, "default", False, None), None, False)
 
     def _handle(self, message):
         if isinstance(message, OfferResult):

@@ -414,7 +414,9 @@ def restart_consumer(state, tasks=0, polls=0):
 
     def fail():
         left["polls"] -= left["tasks"] <= 0
-        if left["polls"] < 0:
+        # On any broker, Celery crashes if it restarts between a child's exit and its replacement.
+        children = getattr(getattr(consumer.pool, "_pool", None), "_pool", ())
+        if left["polls"] < 0 and all(getattr(each, "_sentinel_poll", 0) is not None for each in children):
             consumer.hub.on_tick.remove(fail)
             signals.task_received.disconnect(count)
             record("restart")
