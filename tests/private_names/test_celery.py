@@ -22,6 +22,7 @@ from django_pgbroker.contrib.celery.attempts import Attempt
 from django_pgbroker.contrib.celery.connections import use_database
 from django_pgbroker.contrib.celery.consumer.delivery import Delivery
 from django_pgbroker.contrib.celery.consumer.link import Deliver, Terminate
+from django_pgbroker.contrib.celery.consumer.tickets import Start
 from django_pgbroker.contrib.celery.internals import list_receivers, list_task_names, to_old_name, without_django_fixups
 from django_pgbroker.contrib.celery.receivers import REPORT
 from django_pgbroker.contrib.celery.reporting import find_message
@@ -132,7 +133,8 @@ def test_a_hard_limit_stores_no_state_after_the_lease_is_lost(app, echo):
     result, finished = echo.delay(), []
     message = find_message(job_of(result).id)
     claim = ClaimedJob._make([1] * len(ClaimedJob._fields))
-    delivery = Delivery(None, Deliver(claim, message, False), lambda _, outcome: finished.append(outcome))
+    start = Start(claim, None, "default", True, None)
+    delivery = Delivery(None, Deliver(start, message, False), lambda _, outcome: finished.append(outcome))
     delivery.follow(request := message.to_request(echo))
     request.time_start = 1
     delivery.terminate(SimpleNamespace(terminate_job=lambda *_: None), Terminate(1, SIGTERM, is_revoked=False))
