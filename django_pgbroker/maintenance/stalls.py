@@ -9,6 +9,7 @@ from django_pgbroker.operations.queries.long_tasks import list_long_tasks
 from django_pgbroker.operations.stalls.descriptions import describe_stall
 from django_pgbroker.operations.stalls.detection import Stall, record_check
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.job_queries import find_job_identity
 from django_pgbroker.store.problems import LongJob
 
 
@@ -30,7 +31,7 @@ class StallMonitor(OnDemandTask):
         reports = tuple(_report(gateway, each) for each in new)
         self._logged |= {each.subject: each.since for each in new}
         known, self._long_tasks = set(self._long_tasks), list_long_tasks(gateway)
-        reports += tuple(_report_long_task(each) for each in self._long_tasks if each not in known)
+        reports += tuple(_report_long_task(gateway, each) for each in self._long_tasks if each not in known)
         return TickResult(0, reports=reports)
 
 
@@ -51,6 +52,6 @@ def _report(gateway: Gateway, stall: Stall) -> partial[None]:
     )
 
 
-def _report_long_task(task: LongJob) -> partial[None]:
+def _report_long_task(gateway: Gateway, task: LongJob) -> partial[None]:
     message = f"{task.job_type} has run for over an hour, and has no time limit. {LONG_TASK_REMEDY}"
-    return partial(telemetry.warning, "task.long", message, job=task.id, job_type=task.job_type, queue=task.queue)
+    return partial(telemetry.warning, "task.long", message, about=find_job_identity(gateway, task.id))

@@ -1,5 +1,7 @@
 """A job keeps its concurrency limit or sequence while its code runs, even when its attempt is over."""
 
+import asyncio
+
 import pytest
 from asgiref.sync import sync_to_async
 
@@ -38,9 +40,13 @@ def blocking(declare, gate, runs):
             runs.append("end")
 
     async def work_async():
+        await asyncio.to_thread(work)
+
+    async def work_sensitive():
         await sync_to_async(work)()
 
-    return lambda *, is_async=False, **options: declare(**options)(work_async if is_async else work)
+    handlers = {None: work, "to_thread": work_async, "sync_to_async": work_sensitive}
+    return lambda call=None, **options: declare(**options)(handlers[call])
 
 
 def outcomes(handle):
@@ -69,8 +75,9 @@ def test_timed_out_job_keeps_its_limit_but_not_its_slot(blocking, declare, start
     assert outcomes(first) == [Outcome.TIMED_OUT, Outcome.COMPLETED]
 
 
-def test_sync_call_of_a_cancelled_async_job_keeps_its_sequence(blocking, start, gate, runs, caplog):
-    work = blocking(is_async=True, **SEQUENCE)
+@pytest.mark.parametrize(("executor", "call"), [("async", "sync_to_async"), ("thread", "to_thread")])
+def test_sync_call_of_a_cancelled_async_job_keeps_its_sequence(blocking, start, gate, runs, caplog, *, executor, call):
+    work = blocking(call, executor=executor, **SEQUENCE)
     first, second = work.enqueue(), work.enqueue()
     start()
     gate.wait_until_arrived()

@@ -8,7 +8,9 @@ import os
 import threading
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Any
 
 from asgiref.sync import SyncToAsync, async_to_sync
@@ -27,6 +29,19 @@ class _Loops:
         self.is_taken: dict[asyncio.AbstractEventLoop, bool] = {}
 
 
+#: The current job's unfinished calls of ``asyncio.to_thread()`` and the like.
+_thread_calls: ContextVar[set[Future[Any]] | None] = ContextVar("pgbroker_thread_calls", default=None)
+
+
+class _Executor(ThreadPoolExecutor):
+    def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
+        future = super().submit(fn, *args, **kwargs)
+        if (calls := _thread_calls.get()) is not None:
+            calls.add(future)
+            future.add_done_callback(calls.discard)
+        return future
+
+
 _loops = _Loops()
 _thread = threading.local()
 
@@ -38,6 +53,20 @@ def allow_blocking() -> None:
 
 def call_async(function: Callable[..., Awaitable[Any]], options: Mapping[str, Any], *args: Any) -> Any:
     """Like ``async_to_sync(function)``, but on a loop that stays open. ``sync_to_async()`` returns to this thread."""
+    calls: set[Future[Any]] = set()
+    token = _thread_calls.set(calls)
+    try:
+        return _call_on_loop(function, options, args)
+    except BaseException:
+        # A thread can't be cancelled, and a retry must not run beside it.
+        while wait(calls.copy(), 0.1).not_done:
+            continue
+        raise
+    finally:
+        _thread_calls.reset(token)
+
+
+def _call_on_loop(function: Callable[..., Awaitable[Any]], options: Mapping[str, Any], args: tuple[Any, ...]) -> Any:
     tasks: list[asyncio.Task[Any]] = []
     # asgiref uses the loop that it finds here, as it does inside sync_to_async().
     outer = vars(SyncToAsync.threadlocal).copy()
@@ -83,6 +112,7 @@ def _take_loop() -> Iterator[asyncio.AbstractEventLoop]:
 
 def _start_loop() -> asyncio.AbstractEventLoop:
     loop = asyncio.new_event_loop()
+    loop.set_default_executor(_Executor())
     # Only a handler that is set runs in the failed task's context, which knows the job's secrets.
     loop.set_exception_handler(lambda loop, details: loop.default_exception_handler(details))
     threading.Thread(target=_run, args=(loop,), name="pgbroker-loop", daemon=True).start()
