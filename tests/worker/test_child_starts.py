@@ -29,14 +29,14 @@ def read(claim):
 
 def test_a_start_commits_with_the_previous_success(claims, recorder):
     first, second = claims
-    assert recorder.record([first])
+    assert recorder.record(first)
     assert (read(first), read(second)) == ((True, None), (False, None))
 
     recorder.succeeded.append(first)
-    assert recorder.record([second])
+    assert recorder.record(second)
     assert (read(first), read(second)) == ((True, first.lease_token), (True, None))
 
 
 def test_a_job_whose_lease_was_lost_does_not_start(claims, recorder, rows):
     rows.run("update pgbroker.job set lease_token = lease_token + 1")
-    assert not recorder.record(claims[:1])
+    assert not recorder.record(claims[0])

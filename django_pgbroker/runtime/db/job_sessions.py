@@ -42,7 +42,7 @@ _DEALLOCATE_FROM_SQL = (
     "execute format('deallocate %I', found); end loop; end $$"
 )
 
-#: A connection that has replied this recently needs no other check.
+#: A connection that was alive this recently needs no other check.
 _JUST_NOW_SECONDS = 0.001
 
 
@@ -53,7 +53,7 @@ class _Session:
         raw = wrapper.connection
         self.has_settings = self.has_objects = True
         self.has_served_job = False
-        self.reset_at = 0.0
+        self.alive_at = 0.0
         #: Only once a thread that jobs share has used the connection.
         self.changes: SettingChanges | None = None
         self._cursors: WeakSet[psycopg.ServerCursor[Any]] = WeakSet()
@@ -87,7 +87,7 @@ class _Session:
             if not self._cursors or all(each.closed for each in self._cursors):
                 statements.append("close all")
         _run(raw, "; ".join(statements).encode())
-        self.reset_at = time.monotonic()
+        self.alive_at = time.monotonic()
         if self.changes:
             self.changes.current = {}
 
@@ -223,9 +223,22 @@ def _find_session(wrapper: Any) -> _Session | None:
     return _sessions.get(wrapper.connection) if isinstance(wrapper.connection, psycopg.Connection) else None
 
 
-def has_just_replied(wrapper: Any) -> bool:
-    session = _find_session(wrapper)
-    return session is not None and time.monotonic() - session.reset_at < _JUST_NOW_SECONDS
+def has_hung_up(wrapper: Any) -> bool:
+    """Return whether the server has closed an idle psycopg connection. Asking the system releases the GIL."""
+    session, now = _find_session(wrapper), time.monotonic()
+    if session and now - session.alive_at < _JUST_NOW_SECONDS:
+        return False
+    if is_readable(wrapper.connection):
+        return True
+    if session:
+        session.alive_at = now
+    return False
+
+
+def is_clean(raw: object) -> bool:
+    """Return whether a driver's connection is known to have a session like a new one."""
+    session = _sessions.get(raw) if isinstance(raw, psycopg.Connection) and not raw.closed else None
+    return session is not None and not (session.has_settings or session.has_objects)
 
 
 def is_unused(raw: object) -> bool:

@@ -33,7 +33,7 @@ from django_pgbroker.runtime.db.django_connections import (
     transaction_status,
 )
 from django_pgbroker.runtime.db.interruptions import cancel_statement, finish_interrupted_statement
-from django_pgbroker.runtime.db.job_sessions import end_session, has_just_replied, is_unused, reset_pooled
+from django_pgbroker.runtime.db.job_sessions import end_session, has_hung_up, is_unused, reset_pooled
 from django_pgbroker.runtime.django_internals import commit_callbacks
 from django_pgbroker.worker.handlers.shared_threads import SharedThread
 
@@ -105,9 +105,7 @@ def _close_connections(*, closes_used: bool = True) -> None:
 def is_dead(wrapper: BaseDatabaseWrapper) -> bool:
     """Return whether a connection is broken. Only connections to other databases than PostgreSQL are pinged."""
     try:
-        if has_just_replied(wrapper):
-            return False
-        return not wrapper.is_usable() if transaction_status(wrapper) is None else is_readable(wrapper.connection)
+        return not wrapper.is_usable() if transaction_status(wrapper) is None else has_hung_up(wrapper)
     except Exception:
         return True
 

@@ -58,8 +58,7 @@ class _Slots:
             if not self.logins.log_in(start.about):
                 return NotStarted(lacks_connection=True)
             try:
-                claims = [start.claim] if start.at_most_once else []
-                if (claims or self.starts.succeeded) and not self.starts.record(claims):
+                if not self.starts.record(start.claim if start.at_most_once else None):
                     return NotStarted()
             except Exception as error:
                 clean_up_connections(error)

@@ -1,4 +1,4 @@
-"""Pass a connection that a task hasn't used on to the next task, so that tasks without queries need no logins.
+"""Pass a task's connections on to the next task, with clean sessions, so that a busy slot needs no logins.
 
 Celery closes Django's connections before and after each task, so these are hidden from it at those times.
 """
@@ -10,11 +10,13 @@ from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any, NamedTuple
 
+from celery import states
 from django.db import connections
 
 from django_pgbroker.runtime.db.connections import UNUSED_SECONDS
 from django_pgbroker.runtime.db.django_connections import has_open_transaction
-from django_pgbroker.runtime.db.job_sessions import is_unused
+from django_pgbroker.runtime.db.job_sessions import is_clean
+from django_pgbroker.worker.handlers.hygiene import clean_up_connections
 
 #: The most connections that a process keeps for running tasks that haven't used them. More tasks close theirs again.
 MAX_UNUSED = 8
@@ -38,6 +40,8 @@ class _Hidden(NamedTuple):
 
 class _Slot(threading.local):
     hidden: tuple[_Hidden, ...] = ()
+    #: What the running task was given. It could open others to a different database.
+    lent: tuple[_Hidden, ...] = ()
 
 
 class SpareConnections:
@@ -63,7 +67,7 @@ class SpareConnections:
     def hold(self) -> None:
         """Keep the open connections for the task that is about to start."""
         for wrapper, raw in [*self._held.items()]:
-            if not is_unused(raw):
+            if not is_clean(raw):
                 self._held.pop(wrapper, None)
         wrappers = [connections[alias] for alias in self._aliases]
         if len(self._held) >= MAX_UNUSED * len(wrappers):
@@ -74,20 +78,31 @@ class SpareConnections:
             self._slot.hidden = tuple(map(_hide, wrappers))
 
     def show(self) -> None:
-        hidden, self._slot.hidden = self._slot.hidden, ()
-        for each in hidden:
+        self._slot.lent, self._slot.hidden = self._slot.hidden, ()
+        for each in self._slot.lent:
             _restore(each)
 
-    def hide_unused(self) -> None:
-        wrappers = [connections[alias] for alias in self._aliases]
-        self._slot.hidden += tuple(_hide(each) for each in wrappers if _can_keep(each))
+    def hide_clean(self, *, resets: bool) -> None:
+        """Hide the lent connections that are unused. With ``resets``, also those whose session can be reset."""
+        lent, self._slot.lent = self._slot.lent, ()
+        self._hide_clean(lent)
+        if resets and len(self._slot.hidden) < len(lent):
+            clean_up_connections()
+            self._hide_clean(lent)
+
+    def _hide_clean(self, lent: tuple[_Hidden, ...]) -> None:
+        for each in lent:
+            if each.wrapper.connection is each.raw and _can_keep(each.wrapper):
+                each.wrapper.connection = None
+                self._slot.hidden += (each._replace(since=time.monotonic()),)
 
     def put_back(self) -> None:
         """Call this after each task, also if it hasn't started."""
-        self.hide_unused()
-        hidden, self._slot.hidden = self._slot.hidden, ()
-        for alias in self._aliases:
-            self._held.pop(connections[alias], None)
+        wrappers = [connections[alias] for alias in self._aliases]
+        hidden = (*self._slot.hidden, *(_hide(each) for each in wrappers if _can_keep(each)))
+        self._slot.hidden = self._slot.lent = ()
+        for wrapper in wrappers:
+            self._held.pop(wrapper, None)
         for each in hidden:
             spares = self._spares[each.wrapper.alias]
             # Other slots may be waiting for Django's pool.
@@ -117,10 +132,10 @@ class SpareConnections:
 slot_connections: ContextVar[SpareConnections | None] = ContextVar("pgbroker_slot_connections", default=None)
 
 
-def hide_unused_connections(task: Any, **_: Any) -> None:
+def hide_clean_connections(task: Any, state: str | None = None, **_: Any) -> None:
     """Receive ``task_postrun`` before Celery does."""
     if (spares := slot_connections.get()) and not task.request.is_eager:
-        spares.hide_unused()
+        spares.hide_clean(resets=state == states.SUCCESS)
 
 
 def _shares_process() -> bool:
@@ -128,7 +143,7 @@ def _shares_process() -> bool:
 
 
 def _can_keep(wrapper: Any) -> bool:
-    return is_unused(wrapper.connection) and not has_open_transaction(wrapper)
+    return is_clean(wrapper.connection) and not has_open_transaction(wrapper)
 
 
 def _hide(wrapper: Any) -> _Hidden:

@@ -1,14 +1,15 @@
 """Commit the start of each at-most-once job from its own process. Asking the worker would take twice as long."""
 
+import threading
 import time
 from collections import deque
-from contextlib import suppress
 
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.runtime.db.job_sessions import ignoring_use
 from django_pgbroker.store.gateway import CallerGateway, autocommit
 from django_pgbroker.store.leases import record_starts
 from django_pgbroker.tenancy import all_tenants
+from django_pgbroker.worker.pools.base import pop_all
 from django_pgbroker.worker.pools.starts import RETRY_SECONDS
 
 
@@ -23,20 +24,39 @@ class ChildStarts:
         self._lease_seconds = lease_seconds
         #: The at-most-once jobs that have succeeded since the last call of ``record()``.
         self.succeeded: deque[ClaimedJob] = deque()
+        #: One thread commits for all that are waiting.
+        self._committing = threading.Lock()
+        #: By fencing token.
+        self._waiting: dict[int, ClaimedJob] = {}
+        self._recorded: set[int] = set()
 
-    def record(self, claims: list[ClaimedJob]) -> bool:
-        """Return whether the jobs may start. Raises the errors of the database."""
-        succeeded = []
-        with suppress(IndexError):
-            while True:
-                succeeded.append(self.succeeded.popleft())
-        if self._commit(claims, succeeded):
+    def record(self, claim: ClaimedJob | None) -> bool:
+        """Return whether the job may start. Without one, only record the successes. Raises the database's errors."""
+        if self._try(claim):
             return True
         time.sleep(RETRY_SECONDS)
-        return self._commit(claims, succeeded)
+        return self._try(claim)
 
-    def _commit(self, claims: list[ClaimedJob], succeeded: list[ClaimedJob]) -> bool:
+    def _try(self, claim: ClaimedJob | None) -> bool:
+        if claim is None:
+            with self._committing:
+                self._commit()
+            return True
+        self._waiting[token := claim.lease_token] = claim
+        try:
+            with self._committing:
+                if token not in self._recorded:
+                    self._commit()
+            return token in self._recorded
+        finally:
+            self._waiting.pop(token, None)
+            self._recorded.discard(token)
+
+    def _commit(self) -> None:
+        claims = [each for token, each in self._waiting.copy().items() if token not in self._recorded]
+        if not (claims or self.succeeded):
+            return
         gateway = CallerGateway(self._database)
         with all_tenants(), ignoring_use(gateway.connection), autocommit(gateway.connection):
-            started = record_starts(gateway, claims, succeeded, self._lease_seconds)
-        return all(claim.id in started for claim in claims)
+            started = record_starts(gateway, claims, pop_all(self.succeeded), self._lease_seconds)
+        self._recorded.update(each.lease_token for each in claims if each.id in started)
