@@ -8,7 +8,7 @@ import pytest
 from django.db import connection
 
 from django_pgbroker import JobState
-from django_pgbroker.models import Worker
+from django_pgbroker.models import Job, Worker
 from tests.celery_worker.workers import final_state
 from tests.fault_injection.proxy import Proxy
 from tests.maintenance.waiting import wait_until
@@ -44,6 +44,19 @@ def test_a_connection_that_celery_leaves_open_is_reset(site, pool, options, cele
     paths = [site.call("change_schema", is_async) for is_async in [False] * 4 + [True] * 2]
     assert set(paths) == {'"$user", public'}
     assert site.call("await_in_transaction") == [1, True], "a task keeps its session until it ends"
+
+
+def test_busy_slots_pass_on_clean_sessions_of_the_right_database(site):
+    for number in range(20):
+        site.send("read_session", "postgres" if number == 10 else None)
+    site.start("-c 1")
+    wait_until(lambda: not Job.objects.exists(), "all tasks finish")
+
+    pids, databases, timeouts = zip(
+        *(each.split()[1:] for each in site.records if each.startswith("read")), strict=True
+    )
+    assert len(set(pids)) < 15
+    assert (databases.count("postgres"), timeouts) == (1, ("0",) * 20)
 
 
 def test_async_code_that_outlives_its_tasks_shares_one_clean_session(site, tmp_path):

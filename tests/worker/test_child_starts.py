@@ -1,10 +1,14 @@
 """A child process commits the start of each at-most-once job, on Django's connection."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
+from django.db import connection
 
 from django_pgbroker.models import Job
 from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.worker.pools.process.starts import ChildStarts
+from tests.maintenance.waiting import wait_until
 
 
 @pytest.fixture
@@ -40,3 +44,17 @@ def test_a_start_commits_with_the_previous_success(claims, recorder):
 def test_a_job_whose_lease_was_lost_does_not_start(claims, recorder, rows):
     rows.run("update pgbroker.job set lease_token = lease_token + 1")
     assert not recorder.record(claims[0])
+
+
+def test_threads_that_commit_together_each_get_their_own_result(claims, recorder, rows):
+    def record(claim):
+        try:
+            return recorder.record(claim)
+        finally:
+            connection.close()
+
+    rows.run("update pgbroker.job set lease_token = lease_token + 1000 where id = %s", claims[0].id)
+    with ThreadPoolExecutor(2) as threads, recorder._committing:
+        results = threads.map(record, claims)
+        wait_until(lambda: len(recorder._waiting) == 2, "both wait")
+    assert [*results] == [read(claim)[0] for claim in claims] == [False, True]

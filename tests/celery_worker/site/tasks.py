@@ -335,6 +335,21 @@ def use_session():
     return connection.connection.info.get_parameters().get("tcp_user_timeout")
 
 
+@app.task(name="read_session")
+def read_session(database=None):
+    """Leave a setting behind, and a connection to ``database`` if there is one."""
+    own = connection.settings_dict["NAME"]
+    if database:
+        connection.close()
+        connection.settings_dict["NAME"] = database
+    with connection.cursor() as cursor:
+        cursor.execute("select pg_backend_pid(), current_database(), current_setting('lock_timeout')")
+        found = cursor.fetchone()
+        cursor.execute("set lock_timeout = 7")
+    connection.settings_dict["NAME"] = own
+    record(" ".join(map(str, ["read", *found])))
+
+
 @app.task(name="query")
 def query(text, successor=None):
     with suppress(SoftTimeLimitExceeded):
