@@ -16,7 +16,7 @@ from tests.worker_processes.processes import database_of_this_run
 
 __all__ = ["declare", "gate", "run_until_empty", "start"]
 
-DEFAULTS = {"keepalives_idle": "5", "tcp_user_timeout": "15000", "connect_timeout": None}
+DEFAULTS = {"keepalives_idle": "5", "tcp_user_timeout": "15000", "connect_timeout": "10"}
 
 
 def read_timeouts(raw):
@@ -133,22 +133,20 @@ def test_a_pooler_can_take_any_time_to_read_a_large_statement(add_alias, wrap):
     assert seen == [0, 15_000]
 
 
-def test_only_a_list_of_hosts_limits_the_time_for_a_login(add_alias):
-    add_alias(HOST="127.0.0.1,127.0.0.1")
-    add_network_timeouts()
-    assert timeouts_of("tcp") == DEFAULTS | {"connect_timeout": "10"}
-
-
 @pytest.mark.parametrize(
-    "keys",
-    [{"HOST": "/run/postgresql"}, {"HOST": ""}, {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}],
+    ("keys", "options"),
+    [
+        ({"HOST": "/run/postgresql"}, {"connect_timeout": 10}),
+        ({"HOST": ""}, {"connect_timeout": 10}),
+        ({"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}, {}),
+    ],
     ids=["socket", "default_socket", "sqlite"],
 )
-def test_other_aliases_are_unchanged(add_alias, monkeypatch, keys):
+def test_other_aliases_get_no_tcp_options(add_alias, monkeypatch, keys, options):
     monkeypatch.delenv("PGHOST", raising=False)
     wrapper = add_alias(OPTIONS={}, **keys)
     add_network_timeouts()
-    assert wrapper.settings_dict["OPTIONS"] == {}
+    assert wrapper.settings_dict["OPTIONS"] == options
 
 
 def test_an_unusable_alias_stops_nothing(add_alias, monkeypatch):
