@@ -13,6 +13,7 @@ from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob, Suspensions
 from django_pgbroker.domain.states import FAILURES, Outcome, OutcomeCause
+from django_pgbroker.registry import choose_timeout_limit
 from django_pgbroker.runtime.db.notifier import notify_breakers
 from django_pgbroker.runtime.declarations import list_declared_breakers
 from django_pgbroker.runtime.hold_logging import log_quarantined
@@ -183,7 +184,7 @@ class BreakerReporter:
     def record_finished(self, finished: Sequence[tuple[AttemptResult, ClaimedJob]], stale: frozenset[int]) -> None:
         """Count the outcomes of a poll cycle, except those of the ``stale`` jobs, which were refused."""
         accepted = [(result, claim) for result, claim in finished if result.job_id not in stale] if stale else finished
-        self._counts.count(accepted)
+        self._counts.count(each for each in accepted if not self._is_late_failure(*each))
         if self._settings.quarantine_type_after_deaths is not None:
             types = self._session.directory.job_types
             self._crashes += [
@@ -193,6 +194,13 @@ class BreakerReporter:
                 and types[claim.job_type_id].can_be_quarantined
                 and each.cause is not OutcomeCause.REFUSED_REPEAT
             ]
+
+    def _is_late_failure(self, result: AttemptResult, claim: ClaimedJob) -> bool:
+        """The default attempts are more than a breaker's default failures, so one bad job could open it alone."""
+        if result.outcome not in FAILURES:
+            return False
+        limit = choose_timeout_limit(self._session.directory.job_types.get(claim.job_type_id), claim.max_attempts)
+        return limit is not None and claim.attempt > limit
 
     def flush(self) -> None:
         """Save the counts that are due. After a ``psycopg.Error`` they are kept for the next call."""

@@ -5,7 +5,7 @@ import threading
 import pytest
 from django.db import connection
 
-from django_pgbroker import Cancel, CircuitBreaker, RateLimit, Retry, Snooze
+from django_pgbroker import Cancel, CircuitBreaker, Constant, RateLimit, Retry, Snooze
 from django_pgbroker.domain.failures.breakers import BreakerState
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.breakers import BreakerMonitor
@@ -65,6 +65,22 @@ def test_consecutive_failures_open_breaker_and_jobs_keep_their_attempts(declare,
     assert 3 <= len(calls) < 500
     assert Job.objects.count() == 500 - len(calls)
     assert set(Job.objects.values_list("attempt", flat=True)) == {0}
+
+
+@pytest.mark.parametrize(("jobs", "state"), [(1, BreakerState.CLOSED), (2, BreakerState.OPEN)])
+def test_one_job_with_the_default_attempts_cannot_open_a_breaker(declare, start, start_breaker_task, jobs, state):
+    @declare(breaker=CircuitBreaker(), max_attempts=None, retry=Constant(0))
+    def charge():
+        raise ConnectionError("refused")
+
+    for _ in range(jobs):
+        charge.enqueue()
+    start_breaker_task()
+    worker = start(concurrency=1)
+    wait_until(lambda: BreakerChange.objects.exists() or not Job.objects.exists(), "it opens, or the jobs are dead")
+    worker.drain()
+
+    assert Breaker.objects.get().state == state
 
 
 @pytest.mark.parametrize(
