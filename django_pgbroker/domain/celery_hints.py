@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import NoReturn
 
-_BACKOFF = "Use retry=Exponential(base_seconds=..., cap_seconds=..., jitter=...). Exponential backoff is the default."
+_BACKOFF = "Use retry=Exponential(base_seconds=..., cap_seconds=..., jitter=...). The default delays also grow."
 #: Options that count retries, where ``max_attempts`` counts attempts.
 _RETRY_COUNTS = {
     name: f"Use 'max_attempts', which is {name} + 1 because it includes the first attempt. For {name}=3, write "

@@ -19,6 +19,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.registry import choose_retry_policy, choose_timeout_limit, registry
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.arrays import array_of_booleans, array_of_integers
+from django_pgbroker.store.direct_gateway import DirectGateway
 from django_pgbroker.store.failures.quarantine import divert_quarantined
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
@@ -55,7 +56,7 @@ def renew_leases(
 
 
 def record_starts(
-    gateway: Gateway | CallerGateway,
+    gateway: Gateway | DirectGateway,
     starting: Collection[ClaimedJob],
     succeeded: Collection[ClaimedJob],
     lease_seconds: float,

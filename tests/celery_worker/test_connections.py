@@ -46,17 +46,23 @@ def test_a_connection_that_celery_leaves_open_is_reset(site, pool, options, cele
     assert site.call("await_in_transaction") == [1, True], "a task keeps its session until it ends"
 
 
-def test_busy_slots_pass_on_clean_sessions_of_the_right_database(site):
-    for number in range(20):
-        site.send("read_session", "postgres" if number == 10 else None)
-    site.start("-c 1")
+@pytest.mark.parametrize("pool", ["prefork", "threads"])
+def test_a_task_sets_up_its_own_connection_at_its_first_query(site, pool):
+    own = connection.settings_dict["NAME"]
+    calls = [(own, "a"), (own, None), ("postgres", "b"), (own, "c"), (own, "d")]
+    for database, name in calls:
+        site.send("add", 1, 1)
+        site.send("read_session", name, database)
+    site.start(f"-c 1 -P {pool}")
     wait_until(lambda: not Job.objects.exists(), "all tasks finish")
 
-    pids, databases, timeouts = zip(
-        *(each.split()[1:] for each in site.records if each.startswith("read")), strict=True
-    )
-    assert len(set(pids)) < 15
-    assert (databases.count("postgres"), timeouts) == (1, ("0",) * 20)
+    assert [each for each in site.records if each.startswith("read")] == [f"read {a} {b}" for a, b in calls]
+
+
+def test_the_forks_of_a_task_do_not_get_its_connection(site):
+    site.start("-c 1")
+    site.call("query_in_forks")
+    assert len({each for each in site.records if each.startswith("backend")}) == 3
 
 
 def test_async_code_that_outlives_its_tasks_shares_one_clean_session(site, tmp_path):

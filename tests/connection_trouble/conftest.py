@@ -12,7 +12,7 @@ __all__ = ["app", "site"]
 
 @pytest.fixture
 def start_workers(site):
-    once = ["thread_once", "process_once", "async_once", "chunk_once"]
+    once = ["thread_once", "process_once", "async_once", "chunk_once", "thread_later", "async_later"]
     for name in ["thread", "process", "async", "atomic", "chunk", *once, "free", "in_full_pool"]:
         job(f"trouble.{name}")(lambda **_: None)  # This process only enqueues them.
 

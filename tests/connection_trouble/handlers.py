@@ -1,10 +1,11 @@
 """Each handler records its run, as if it sent a mail, and then uses a database."""
 
+import asyncio
 import logging
 from pathlib import Path
 
 from asgiref.sync import sync_to_async
-from celery import shared_task
+from celery import shared_task, signals
 from django.conf import settings
 from django.db import connections, transaction
 
@@ -51,6 +52,26 @@ def write_later(name, alias):
     record(f"{name} waits")
     wait_until(RECORDS.with_name("go").exists, "the test lets it go on")
     write(name, alias)
+
+
+async def awrite_later(name, alias):
+    await sync_to_async(write_later.run)(name, alias)
+
+
+job("trouble.thread_later", at_most_once=True)(write_later.run)
+job("trouble.async_later", at_most_once=True)(awrite_later)
+
+
+@shared_task(name="write_in_loop")
+def write_in_loop(name, alias):
+    asyncio.run(awrite(name, alias))
+
+
+@signals.task_prerun.connect
+def look_up_customer(args, **_):
+    if args and str(args[0]).startswith("customer"):
+        query("default")
+        record(f"found {args[0]}")
 
 
 def write_chunk(jobs):

@@ -200,6 +200,36 @@ def test_a_task_keeps_its_connection_until_its_first_query(site, start, failing,
         assert read_endings(site, {"late": handle}) == {"late": RAN_ONCE}
 
 
+@pytest.mark.parametrize("options", [{}, {"pool": True}], ids=["plain", "pool"])
+def test_a_connection_that_ends_before_the_first_query_is_replaced(site, start, send, databases, options):
+    databases["default"]["OPTIONS"] = options
+    start("ours", "theirs")
+    handles = {kind: send(kind, kind, task="write_later") for kind in ("ours", "theirs")}
+    handles |= {kind: send(kind, kind) for kind in ("thread_later", "async_later")}
+    for kind in handles:
+        site.wait_for(f"{kind} waits")
+    disconnect(databases["default"])
+    site.finish("go")
+    assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
+
+
+@pytest.mark.parametrize(("pool", "options"), [("prefork", {}), ("threads", {"pool": {"min_size": 1}})])
+def test_the_event_loop_of_a_task_gets_its_connection(site, start, send, databases, *, pool, options):
+    databases["default"]["OPTIONS"] = options
+    start("theirs", pool=pool, slots=2)
+    run_sql(f"alter role {databases['default']['USER']} connection limit 1")
+    handles = {name: send("theirs", name, task="write_in_loop") for name in "0123"}
+    assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
+
+
+def test_a_receiver_before_the_task_gets_its_connection(site, start, send, databases):
+    start("theirs", slots=2)
+    run_sql(f"alter role {databases['default']['USER']} connection limit 1")
+    handles = {name: send("theirs", name) for name in (f"customer {number}" for number in range(10))}
+    assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
+    assert {f"found {name}" for name in handles} <= set(site.records)
+
+
 def hang_in_login(site, send, kinds, **options):
     (site.folder / "default.slow").touch()
     (logins := site.folder / "default.logins").write_text("")
@@ -256,12 +286,17 @@ def test_tasks_without_queries_share_their_logins_and_then_keep_no_connection(si
     wait_until(lambda: not count_slot_connections(databases), "the slot has closed its connections", seconds=25)
 
 
-def test_many_greenlets_without_queries_keep_few_connections(site, start, send, databases):
-    start("theirs", pool="gevent", slots=40)
+@pytest.mark.parametrize("pool", ["gevent", "threads"])
+def test_many_tasks_keep_few_connections_and_wait_for_the_others(site, start, send, databases, pool):
+    start("theirs", pool=pool, slots=40)
     handles = {str(number): send("theirs", str(number), task="write_later") for number in range(40)}
     wait_until(lambda: sum(each.endswith("waits") for each in site.records) == 40, "all tasks are running")
     wait_until(lambda: count_slot_connections({"default": databases["default"]}) <= 8, "few are connected")
+    run_sql(f"alter role {databases['default']['USER']} connection limit 0")
     site.finish("go")
+    wait_until(lambda: sum(each.status().is_finished for each in handles.values()) >= 8, "those eight finish")
+    wait_until(lambda: set(handles) <= set(site.records), "the others have reached their query")
+    run_sql(f"alter role {databases['default']['USER']} connection limit 10")
     assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
 
 

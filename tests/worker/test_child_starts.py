@@ -23,7 +23,7 @@ def claims(declare, gateway):
 
 @pytest.fixture
 def recorder():
-    return ChildStarts("default", 60)
+    return ChildStarts(60)
 
 
 def read(claim):
@@ -33,23 +33,24 @@ def read(claim):
 
 def test_a_start_commits_with_the_previous_success(claims, recorder):
     first, second = claims
-    assert recorder.record(first)
+    assert recorder.record(first, connection)
     assert (read(first), read(second)) == ((True, None), (False, None))
 
     recorder.succeeded.append(first)
-    assert recorder.record(second)
+    assert recorder.record(second, connection)
     assert (read(first), read(second)) == ((True, first.lease_token), (True, None))
 
 
 def test_a_job_whose_lease_was_lost_does_not_start(claims, recorder, rows):
     rows.run("update pgbroker.job set lease_token = lease_token + 1")
-    assert not recorder.record(claims[0])
+    assert not recorder.record(claims[0], connection)
 
 
 def test_threads_that_commit_together_each_get_their_own_result(claims, recorder, rows):
     def record(claim):
         try:
-            return recorder.record(claim)
+            connection.ensure_connection()
+            return recorder.record(claim, connection)
         finally:
             connection.close()
 

@@ -8,6 +8,7 @@ import threading
 from contextlib import suppress
 from functools import partial
 
+import psycopg
 import pytest
 from asgiref.sync import sync_to_async
 from django.contrib.auth.models import Group
@@ -21,6 +22,7 @@ import django_pgbroker as broker
 from django_pgbroker import JobState
 from django_pgbroker.runtime.db.setting_changes import SettingChanges
 from django_pgbroker.testing import run_jobs
+from tests.maintenance.waiting import wait_until
 from tests.pgbouncer.conftest import start_bouncer
 from tests.worker.handlers import declare, gate
 from tests.worker.timing import tolerate_late_heartbeats
@@ -556,3 +558,36 @@ def test_an_inline_job_does_not_change_its_callers_settings(broker_database, dec
     before = query("show search_path")
     declare("tests.spoil")(lambda: query("set search_path to acme")).enqueue()
     assert query("show search_path") == before
+
+
+@pytest.mark.parametrize("options", [{}, POOL], ids=["plain", "pool"])
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("row_factory", dict_row),
+        ("cursor_factory", psycopg.RawCursor),
+        ("read_only", True),
+        ("isolation_level", psycopg.IsolationLevel.SERIALIZABLE),
+        ("autocommit", False),
+    ],
+)
+def test_the_drivers_attributes_do_not_reach_the_next_job(configure, declare, run_until_empty, *, options, name, value):
+    configure(OPTIONS=options)
+
+    @declare()
+    def change():
+        query("select 1")
+        was_changed = getattr(connection.connection, name) == value
+        setattr(connection.connection, name, value)
+        return was_changed
+
+    handles = [change.enqueue() for _ in range(2)]
+    run_until_empty(concurrency=1)
+    assert [each.result() for each in handles] == [False, False]
+
+
+def test_a_lock_under_asyncio_run_ends_with_its_job(configure, declare, start):
+    handle = under_asyncio_run(partial(declare, "tests.lock"), lambda: query("select pg_advisory_lock(67)")).enqueue()
+    start(concurrency=1)
+    wait_until(lambda: handle.status() is JobState.COMPLETED, "it completes")
+    wait_until(lambda: query("select pg_try_advisory_xact_lock(67)") == [True], "the lock is free", seconds=20)

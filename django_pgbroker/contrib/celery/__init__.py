@@ -50,7 +50,6 @@ _check_late_entries = lazy_function(f"{__name__}.checks.check_late_entries")
 _declare_default_name = lazy_function(f"{__name__}.queues.declare_default_name")
 _find_beat_call = lazy_function(f"{__name__}.beat.find_call")
 _guard_results = lazy_function(f"{__name__}.uncommitted.guard_results")
-_hide_clean_connections = lazy_function(f"{__name__}.consumer.spare_connections.hide_clean_connections")
 _list_parameters = lazy_function(f"{__name__}.parameters.list_parameters")
 _list_task_names = lazy_function(f"{__name__}.parameters.list_task_names")
 _on_worker_event = lazy_function(f"{__name__}.worker_signals.send_worker_signals")
@@ -73,7 +72,6 @@ def install() -> None:
     task_parameters_wanted.connect(_on_parameters_wanted)
     beat_call_wanted.connect(_on_beat_call_wanted)
     signals.beat_init.connect(_on_beat_init)
-    signals.celeryd_init.connect(_on_celeryd_init)
     signals.worker_init.connect(_on_worker_init)
     for app in list_all_apps():  # A chain or a chord creates its results before it publishes anything.
         app.on_after_configure.connect(_on_configured)
@@ -133,11 +131,6 @@ def _on_configured(sender: Any, **_: Any) -> None:
     if uses_pgbroker(sender):
         _guard_results(sender)
         _watch_reprs(sender)
-
-
-def _on_celeryd_init(**_: Any) -> None:
-    """Celery connects the receiver that closes Django's connections after this signal."""
-    signals.task_postrun.connect(_hide_clean_connections)
 
 
 def _on_worker_init(sender: Any, **_: Any) -> None:

@@ -7,6 +7,8 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
+from operator import attrgetter
 from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
 
@@ -58,6 +60,7 @@ class _Session:
         self.changes: SettingChanges | None = None
         self._cursors: WeakSet[psycopg.ServerCursor[Any]] = WeakSet()
         self._row_factory, raw.row_factory = raw.row_factory, self._note_result
+        self._attributes = _read_attributes(raw)
         self._reset_settings = _RESET_SETTINGS
         if zone := wrapper.timezone_name:
             self._reset_settings += f"; set time zone {sql.quote(zone)}"
@@ -77,6 +80,12 @@ class _Session:
         if self.changes:
             self.changes.note(cursor)
         return self._row_factory(cursor)
+
+    def has_changed_driver(self, wrapper: Any) -> bool:
+        """Return whether a job has reconfigured psycopg's connection, which no SQL can undo."""
+        raw = wrapper.connection
+        is_noted = _NotingCursor in getattr(raw.cursor_factory, "__mro__", [_NotingCursor])
+        return not is_noted or raw.autocommit != wrapper.autocommit or _read_attributes(raw) != self._attributes
 
     def reset(self, raw: Raw, *, keeps_objects: bool = False) -> None:
         statements = [self._reset_settings]
@@ -102,6 +111,9 @@ class _Session:
         wrapper.execute_wrappers[:] = execute_wrappers  # A receiver would add its own again for each job.
         if all(map(_is_built_in, [type(wrapper), wrapper.init_connection_state, *called])):
             self._built_in_receivers = receivers
+
+
+_read_attributes = attrgetter("row_factory", "isolation_level", "read_only", "deferrable", "prepare_threshold")
 
 
 def _is_built_in(code: object) -> bool:
@@ -184,6 +196,10 @@ def end_session(wrapper: Any, *, keeps_objects: bool = False) -> None:
 
 def _end_used(wrapper: Any, session: _Session, keeps_objects: bool) -> None:
     raw, session.has_served_job = wrapper.connection, True
+    if not keeps_objects and session.has_changed_driver(wrapper):
+        raw.close()
+        wrapper.close()
+        return
     if (pooler := session.pooler) is None:
         _run(raw, b"")  # The test for a pooler has no timeout, so first see that the server replies.
         pooler = session.pooler = read_pooler(wrapper)
@@ -228,17 +244,27 @@ def has_hung_up(wrapper: Any) -> bool:
     session, now = _find_session(wrapper), time.monotonic()
     if session and now - session.alive_at < _JUST_NOW_SECONDS:
         return False
-    if is_readable(wrapper.connection):
+    if wrapper.connection.closed or is_readable(wrapper.connection):
         return True
     if session:
         session.alive_at = now
     return False
 
 
-def is_clean(raw: object) -> bool:
-    """Return whether a driver's connection is known to have a session like a new one."""
-    session = _sessions.get(raw) if isinstance(raw, psycopg.Connection) and not raw.closed else None
-    return session is not None and not (session.has_settings or session.has_objects)
+def reconnect_at_first_query(wrapper: Any) -> None:
+    """A connection that was opened ahead of a job can end while the job does other work, as by an idle timeout.
+
+    Django's own health check would cost each job a round trip, and skips pooled connections.
+    """
+    wrapper.ensure_connection = partial(_ensure_connection, wrapper)
+
+
+def _ensure_connection(wrapper: Any) -> None:
+    session = _find_session(wrapper)
+    is_fresh = session and not (session.has_settings or session.has_objects or wrapper.in_atomic_block)
+    if is_fresh and wrapper.autocommit == wrapper.settings_dict["AUTOCOMMIT"] and has_hung_up(wrapper):
+        wrapper.close()
+    type(wrapper).ensure_connection(wrapper)
 
 
 def is_unused(raw: object) -> bool:

@@ -51,6 +51,7 @@ from django_pgbroker.worker.handlers.hygiene import (
     clean_up_after_asyncio_run,
     clean_up_connections,
     drop_dead_connections,
+    end_call,
     end_fork,
 )
 from django_pgbroker.worker.handlers.interruption import Region
@@ -229,7 +230,7 @@ class Executor:
                 # Pass a copy, because the handler may change the list.
                 take_value(job_type.handler([*jobs]))
             finally:
-                end_fork(process_id)
+                end_call(process_id)
 
     def _run_traced(self, job_type: JobType, claim: ClaimedJob, region: Region, started: float) -> AttemptResult:
         assert self._tracer is not None
@@ -305,7 +306,7 @@ class Executor:
                     return take_value(call_async(job_type.handler, arguments))
                 return take_value(job_type.handler(**arguments))
             finally:
-                end_fork(process_id)
+                end_call(process_id)
 
     def _prepare(self, job_type: JobType, claim: ClaimedJob, arguments: dict[str, Any]) -> Callable[[], JobContext]:
         """Make the job the current job, add ``ctx`` to its arguments, and return a getter for its context."""

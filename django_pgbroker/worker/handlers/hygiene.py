@@ -7,7 +7,7 @@ import os
 import sys
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import Executor, Future, ThreadPoolExecutor
+from concurrent.futures import Executor, Future, ThreadPoolExecutor, wait
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from functools import partial
@@ -36,6 +36,9 @@ from django_pgbroker.runtime.db.interruptions import cancel_statement, finish_in
 from django_pgbroker.runtime.db.job_sessions import end_session, has_hung_up, is_unused, reset_pooled
 from django_pgbroker.runtime.django_internals import commit_callbacks
 from django_pgbroker.worker.handlers.shared_threads import SharedThread
+
+#: How long a job waits for the reset of the shared thread's sessions. Another job's call can hold that up.
+_RESET_SECONDS = 0.1
 
 
 class OpenTransaction(Exception):
@@ -145,6 +148,8 @@ def _discard(wrapper: BaseDatabaseWrapper) -> None:
 class _Run:
     """Stands for one call of a synchronous handler. Only that call's context refers to it."""
 
+    has_sync_calls = False
+
 
 _run: ContextVar[_Run] = ContextVar("pgbroker_handler_run")
 
@@ -172,7 +177,12 @@ class _CleanupThread(OneThread):
     _jobs = SharedThread[ref[object]](lambda run: run())
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
-        return self.submit_for(_run.get(), partial(fn, *args, **kwargs))
+        (run := _run.get()).has_sync_calls = True
+        return self.submit_for(run, partial(fn, *args, **kwargs))
+
+    def end_run(self, run: _Run) -> None:
+        with suppress(RuntimeError):  # The process is exiting.
+            wait([super().submit(self._jobs.leave, ref(run))], _RESET_SECONDS)
 
     def submit_for(self, run: object, function: Callable[[], Any]) -> Future[Any]:
         self._is_used = True
@@ -242,6 +252,13 @@ def replace_asyncio_thread(thread: ThreadPoolExecutor) -> Iterator[None]:
         yield
     finally:
         assign_sync_thread(_cleanup_context, previous)
+
+
+def end_call(process_id: int) -> None:
+    """Call this after a handler, in the context of ``clean_up_after_asyncio_run()``."""
+    end_fork(process_id)
+    if (run := _run.get()).has_sync_calls:
+        _cleanup_thread.end_run(run)
 
 
 def end_fork(process_id: int) -> None:

@@ -6,7 +6,7 @@ returns its backlog to the queues. Other slots and workers can then take the job
 
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -19,7 +19,7 @@ from django_pgbroker.domain.failures.tracebacks import quote_error
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.runtime.db.django_connections import discard_connection
-from django_pgbroker.runtime.db.job_sessions import ignoring_use
+from django_pgbroker.runtime.db.job_sessions import ignoring_use, reconnect_at_first_query
 from django_pgbroker.store.gateway import run_directly
 from django_pgbroker.store.statement import ON_PRIMARY
 from django_pgbroker.worker.handlers.hygiene import is_dead
@@ -43,7 +43,7 @@ _IS_READ_ONLY = f"{ON_PRIMARY}select current_setting('transaction_read_only')"
 
 
 class Logins:
-    """The calling thread's connections to ``default`` and to the queue's ``database``. Any thread can use it."""
+    """Connections to ``default`` and to the queue's ``database``. Any thread can use it."""
 
     def __init__(self, database: str) -> None:
         self.database = database
@@ -60,9 +60,9 @@ class Logins:
         is_tested = time.monotonic() - self._replied_at.get(wrapper, -math.inf) < TEST_SECONDS
         return is_tested and wrapper.connection is not None and not is_dead(wrapper)
 
-    def log_in(self, about: JobIdentity) -> bool:
-        """Open or test the connections for a job. Return whether they all work, and otherwise log why."""
-        for wrapper in map(connections.__getitem__, self.aliases):
+    def open(self, about: JobIdentity, wrappers: Iterable[Any]) -> bool:
+        """Open or test a connection to each alias for a job. Return whether they all work, and otherwise log why."""
+        for wrapper in wrappers:
             try:
                 if not (self._is_working(wrapper) or self._test(wrapper)):
                     return False
@@ -110,6 +110,13 @@ class SlotLogins(Logins):
     def are_needed(self, claim: ClaimedJob) -> bool:
         job_type = self._directory.job_types.get(claim.job_type_id)
         return job_type is not None and is_final_attempt(claim, job_type)
+
+    def log_in(self, about: JobIdentity) -> bool:
+        """Like ``open()``, for the calling thread's connections."""
+        wrappers = [connections[alias] for alias in self.aliases]
+        for wrapper in wrappers:
+            reconnect_at_first_query(wrapper)
+        return self.open(about, wrappers)
 
     def log_in_or_rest(self, claim: ClaimedJob) -> None:
         if not self.log_in(self._directory.identify(claim)):

@@ -25,7 +25,7 @@ class SharedThread[Job]:
         """Return whether the job may have settings, locks, cursors or temporary tables here."""
         return bool(self._users.get(job))
 
-    def switch_to(self, job: Job) -> None:
+    def switch_to(self, job: Job | None) -> None:
         own_sessions(is_shared=True)
         if job == getattr(self._current, "job", None):
             return
@@ -36,6 +36,12 @@ class SharedThread[Job]:
             if wrapper.connection is not None:
                 end_session(wrapper, keeps_objects=bool(self._users))
         self._current.job = job
+
+    def leave(self, job: Job) -> None:
+        """Release a finished job's locks now, unless a running job may have some in the same session."""
+        self._users.pop(job, None)
+        self._current.job = job
+        self.switch_to(None)
 
     @contextmanager
     def keeping_settings(self, job: Job) -> Iterator[None]:

@@ -20,7 +20,10 @@ from celery.worker.control import control_command
 from celery.worker.request import Request
 from django.conf import settings
 from django.db import connection, transaction
+from django.db.backends.signals import connection_created
+from django.dispatch import receiver
 from kombu.utils.limits import TokenBucket
+from psycopg.rows import dict_row
 
 from django_pgbroker import current_tenant
 from tests.celery_worker.site.app import app
@@ -335,19 +338,44 @@ def use_session():
     return connection.connection.info.get_parameters().get("tcp_user_timeout")
 
 
+class Customer(threading.local):
+    name = None
+
+
+customer = Customer()
+
+
+@receiver(connection_created)
+def name_customer(connection, **_):
+    if customer.name:
+        connection.cursor().execute("select set_config('shop.customer', %s, false)", [customer.name])
+
+
 @app.task(name="read_session")
-def read_session(database=None):
-    """Leave a setting behind, and a connection to ``database`` if there is one."""
-    own = connection.settings_dict["NAME"]
-    if database:
-        connection.close()
-        connection.settings_dict["NAME"] = database
-    with connection.cursor() as cursor:
-        cursor.execute("select pg_backend_pid(), current_database(), current_setting('lock_timeout')")
+def read_session(name, database=None):
+    """Leave a changed session and driver behind, and a connection to ``database`` if there is one."""
+    customer.name, own = name, connection.settings_dict["NAME"]
+    connection.settings_dict["NAME"] = database or own
+    with transaction.atomic(), connection.cursor() as cursor:
+        cursor.execute("create temp table mine (); set lock_timeout = 7")
+        cursor.execute("select current_database(), current_setting('shop.customer', true)")
         found = cursor.fetchone()
-        cursor.execute("set lock_timeout = 7")
     connection.settings_dict["NAME"] = own
+    connection.connection.read_only, connection.connection.row_factory = True, dict_row
     record(" ".join(map(str, ["read", *found])))
+
+
+@app.task(name="query_in_forks")
+def query_in_forks():
+    def read_backend():
+        with connection.cursor() as cursor:
+            cursor.execute("select pg_backend_pid()")
+            record(f"backend {cursor.fetchone()[0]}")
+
+    for _ in range(2):
+        (fork := billiard.Process(target=read_backend)).start()
+        fork.join()
+    read_backend()
 
 
 @app.task(name="query")

@@ -10,10 +10,11 @@ from typing import Any, NamedTuple
 from celery.exceptions import SoftTimeLimitExceeded
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.contrib.celery.consumer.spare_connections import MAX_UNUSED, SpareConnections, slot_connections
+from django_pgbroker.contrib.celery.consumer.spare_connections import MAX_UNUSED, Loan, SpareConnections, slot_loans
 from django_pgbroker.contrib.celery.consumer.tickets import Start
+from django_pgbroker.runtime.db.django_connections import discard_connection
 from django_pgbroker.runtime.db.job_sessions import own_sessions
-from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, clean_up_connections
+from django_pgbroker.worker.handlers.hygiene import check_pooled_connections
 from django_pgbroker.worker.handlers.logins import REST_SECONDS, Logins
 from django_pgbroker.worker.pools.process.starts import ChildStarts
 
@@ -45,8 +46,8 @@ class _Slots:
 
     def __init__(self, database: str) -> None:
         self.logins = Logins(database)
-        self.starts = ChildStarts(database, get_settings().lease_seconds)
-        self.spares = SpareConnections(self.logins.aliases)
+        self.starts = ChildStarts(get_settings().lease_seconds)
+        self.spares = [SpareConnections(alias) for alias in self.logins.aliases]
         #: A thousand greenlets must not all log in at once.
         self.starting = threading.Semaphore(MAX_UNUSED)
 
@@ -54,17 +55,20 @@ class _Slots:
         own_sessions()  # Celery leaves sessions open in Django's pool, and with CELERY_DB_REUSE_MAX.
         check_pooled_connections()
         with self.starting:
-            self.spares.take()
-            if not self.logins.log_in(start.about):
+            slot_loans.set(loans := tuple(map(Loan, self.spares)))
+            if not self.logins.open(start.about, [loan.wrapper for loan in loans]):
                 return NotStarted(lacks_connection=True)
+            wrapper = loans[0].wrapper
             try:
-                if not self.starts.record(start.claim if start.at_most_once else None):
+                if not self.starts.record(start.claim if start.at_most_once else None, wrapper):
                     return NotStarted()
             except Exception as error:
-                clean_up_connections(error)
+                discard_connection(wrapper)
                 self.logins.note_failure(start.about, start.database, error)
                 return NotStarted(lacks_connection=True)
-            self.spares.hold()
+            for loan in loans:
+                loan.hold()
+                loan.offer()
         return None if start.ticket.use() else NotStarted()
 
 
@@ -73,7 +77,6 @@ _find_slots = cache(_Slots)
 
 def _run(start: Start, trace: Callable[..., Any], *args: Any, **options: Any) -> Any:
     slots = _find_slots(start.database)
-    token = slot_connections.set(slots.spares)
     try:
         try:
             returned = slots.begin(start)
@@ -87,5 +90,6 @@ def _run(start: Start, trace: Callable[..., Any], *args: Any, **options: Any) ->
                 slots.starts.succeeded.append(start.claim)
         return returned
     finally:
-        slot_connections.reset(token)
-        slots.spares.put_back()
+        for loan in slot_loans.get():
+            loan.end()
+        slot_loans.set(())

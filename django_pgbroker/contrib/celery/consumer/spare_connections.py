@@ -1,160 +1,185 @@
-"""Pass a task's connections on to the next task, with clean sessions, so that a busy slot needs no logins.
+"""Log in before a task starts, and hand the connection to Django at the task's first query.
 
-Celery closes Django's connections before and after each task, so these are hidden from it at those times.
+Until then, Django doesn't know the connection. So Celery doesn't close it, ``connection_created`` is sent when the task
+expects it, and a task that never queries leaves it untouched for the next.
 """
 
+import os
+import random
 import threading
 import time
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
-from typing import Any, NamedTuple
+from functools import partial
+from typing import Any
 
-from celery import states
+from celery.exceptions import SoftTimeLimitExceeded
 from django.db import connections
 
 from django_pgbroker.runtime.db.connections import UNUSED_SECONDS
-from django_pgbroker.runtime.db.django_connections import has_open_transaction
-from django_pgbroker.runtime.db.job_sessions import is_clean
-from django_pgbroker.worker.handlers.hygiene import clean_up_connections
+from django_pgbroker.worker.handlers.hygiene import is_dead
 
-#: The most connections that a process keeps for running tasks that haven't used them. More tasks close theirs again.
+#: The most connections to one alias that a process holds for running tasks before their first query. It can have a
+#: thousand greenlets that never query.
 MAX_UNUSED = 8
 
+#: How long the first query of a task without a connection waits for one, and the longest pause between its logins.
+_WAIT_SECONDS = 600.0
+_MAX_PAUSE_SECONDS = 4.0
 
-class _Hidden(NamedTuple):
-    """A driver's connection, and the Django connection that it was taken from."""
+type _Params = dict[str, Any]
 
-    wrapper: Any
-    raw: Any
-    settings: dict[str, Any]
-    since: float
+
+class _Spare:
+    """A driver's connection, in a Django connection of its own that any thread can close."""
+
+    def __init__(self, alias: str) -> None:
+        wrapper: Any = connections.create_connection(alias)
+        wrapper.inc_thread_sharing()
+        wrapper.connect = self._connect
+        self.wrapper: Any = wrapper
+        self.target: _Params | None = None
+        self.idle_since = 0.0
+
+    def _connect(self) -> None:
+        params = self.wrapper.get_connection_params()
+        self.target = _find_target(params)
+        self.wrapper.connection = self.wrapper.get_new_connection(params)
 
     def close(self) -> None:
-        """Any thread can call this."""
         with suppress(Exception):
-            other = connections.create_connection(self.wrapper.alias)
-            other.connection = self.raw
-            other.close()
+            self.wrapper.close()
+        del self.wrapper.connect  # They refer to each other.
 
 
-class _Slot(threading.local):
-    hidden: tuple[_Hidden, ...] = ()
-    #: What the running task was given. It could open others to a different database.
-    lent: tuple[_Hidden, ...] = ()
+def _find_target(params: _Params) -> _Params:
+    """A backend can create a password for each login."""
+    return params | {"password": None}
 
 
 class SpareConnections:
-    """The unused connections of one process. Each method acts for the calling slot."""
+    """The idle connections of one process to one alias."""
 
-    def __init__(self, aliases: list[str]) -> None:
-        self._aliases = aliases
-        self._slot = _Slot()
-        #: By alias, oldest first. Whoever removes one owns it.
-        self._spares = {alias: deque[_Hidden]() for alias in aliases}
-        #: The connections of the running tasks, until they are seen to be used.
-        self._held: dict[Any, Any] = {}
+    def __init__(self, alias: str) -> None:
+        self.alias = alias
+        #: Where the latest one led.
+        self.target: _Params | None = None
+        # Other threads may be waiting for Django's pool, which keeps connections open itself.
+        is_shared = threading.current_thread() is not threading.main_thread()
+        self._limit = 0 if is_shared and connections[alias].settings_dict["OPTIONS"].get("pool") else MAX_UNUSED
+        self.holders = threading.Semaphore(self._limit)
+        #: Oldest first. Whoever removes one owns it.
+        self._idle = deque[_Spare]()
         self._closing = threading.Lock()
 
-    def take(self) -> None:
-        for alias, spares in self._spares.items():
-            with suppress(IndexError):
-                spare = spares.pop()
-                if connections[alias].connection is None and _shares_process():
-                    connections[alias] = spare.wrapper
-                _restore(spare)
+    def take(self) -> _Spare | None:
+        try:
+            return self._idle.pop()
+        except IndexError:
+            return None
 
-    def hold(self) -> None:
-        """Keep the open connections for the task that is about to start."""
-        for wrapper, raw in [*self._held.items()]:
-            if not is_clean(raw):
-                self._held.pop(wrapper, None)
-        wrappers = [connections[alias] for alias in self._aliases]
-        if len(self._held) >= MAX_UNUSED * len(wrappers):
-            for wrapper in wrappers:
-                wrapper.close()
-        else:
-            self._held.update({wrapper: wrapper.connection for wrapper in wrappers})
-            self._slot.hidden = tuple(map(_hide, wrappers))
-
-    def show(self) -> None:
-        self._slot.lent, self._slot.hidden = self._slot.hidden, ()
-        for each in self._slot.lent:
-            _restore(each)
-
-    def hide_clean(self, *, resets: bool) -> None:
-        """Hide the lent connections that are unused. With ``resets``, also those whose session can be reset."""
-        lent, self._slot.lent = self._slot.lent, ()
-        self._hide_clean(lent)
-        if resets and len(self._slot.hidden) < len(lent):
-            clean_up_connections()
-            self._hide_clean(lent)
-
-    def _hide_clean(self, lent: tuple[_Hidden, ...]) -> None:
-        for each in lent:
-            if each.wrapper.connection is each.raw and _can_keep(each.wrapper):
-                each.wrapper.connection = None
-                self._slot.hidden += (each._replace(since=time.monotonic()),)
-
-    def put_back(self) -> None:
-        """Call this after each task, also if it hasn't started."""
-        wrappers = [connections[alias] for alias in self._aliases]
-        hidden = (*self._slot.hidden, *(_hide(each) for each in wrappers if _can_keep(each)))
-        self._slot.hidden = self._slot.lent = ()
-        for wrapper in wrappers:
-            self._held.pop(wrapper, None)
-        for each in hidden:
-            spares = self._spares[each.wrapper.alias]
-            # Other slots may be waiting for Django's pool.
-            if len(spares) >= MAX_UNUSED or (_shares_process() and each.settings["OPTIONS"].get("pool")):
-                each.close()
-                continue
-            if _shares_process():  # The next task runs in another thread or greenlet.
-                if not each.wrapper.allow_thread_sharing:
-                    each.wrapper.inc_thread_sharing()
-                del connections[each.wrapper.alias]
-            spares.append(each)
-        if hidden and self._closing.acquire(blocking=False):
+    def put_back(self, spare: _Spare) -> None:
+        if spare.wrapper.connection is None or len(self._idle) >= self._limit:
+            spare.close()
+            return
+        spare.idle_since = time.monotonic()
+        self._idle.append(spare)
+        if self._closing.acquire(blocking=False):
             threading.Thread(target=self._close_idle, name="pgbroker-spare-connections", daemon=True).start()
 
     def _close_idle(self) -> None:
         while True:
             time.sleep(UNUSED_SECONDS / 2)
-            for spares in self._spares.values():
-                for spare in spares.copy():
-                    if time.monotonic() - spare.since > UNUSED_SECONDS:
-                        with suppress(ValueError):
-                            spares.remove(spare)
-                            spare.close()
+            for spare in self._idle.copy():
+                if time.monotonic() - spare.idle_since > UNUSED_SECONDS:
+                    with suppress(ValueError):
+                        self._idle.remove(spare)
+                        spare.close()
+
+
+class Loan:
+    """One task's connection to one alias. ``wrapper`` is for the worker's own statements before the start."""
+
+    def __init__(self, spares: SpareConnections) -> None:
+        self._spares = spares
+        #: Lists, because the task's threads take from them.
+        self._own: list[_Spare] = []
+        self._offered_to: list[Any] = []
+        self._is_holder = self._is_served = False
+        self.wrapper: Any = connections[spares.alias]
+        if self.wrapper.connection is None:  # Celery leaves it open with CELERY_DB_REUSE_MAX.
+            self._own.append(spares.take() or _Spare(spares.alias))
+            self.wrapper = self._own[0].wrapper
+
+    def hold(self) -> None:
+        """Keep the open connection for the task, unless too many running tasks haven't used theirs."""
+        if self._own:
+            self._spares.target = self._own[0].target
+            self._is_holder = self._spares.holders.acquire(blocking=False)
+            if not self._is_holder:
+                self.end()
+
+    def offer(self) -> None:
+        """Serve the task's first login, if the calling thread makes it."""
+        wrapper: Any = connections[self._spares.alias]
+        self._offered_to.append(wrapper)
+        wrapper.get_new_connection = partial(self._log_in, wrapper, os.getpid())
+
+    def offer_again(self) -> None:
+        """Before the task itself, Celery closes a connection that a receiver of ``task_prerun`` has opened."""
+        if self._is_served and self._offered_to[0].connection is None:
+            self._is_served = False
+            self.offer()
+
+    def end(self) -> None:
+        while self._offered_to:
+            vars(self._offered_to.pop()).pop("get_new_connection", None)
+        if spare := self._take_own():
+            self._spares.put_back(spare)
+
+    def _take_own(self) -> _Spare | None:
+        try:
+            spare = self._own.pop()
+        except IndexError:
+            return None
+        if self._is_holder:
+            self._spares.holders.release()
+        return spare
+
+    def _log_in(self, wrapper: Any, process_id: int, params: _Params) -> Any:
+        vars(wrapper).pop("get_new_connection", None)
+        # Tasks that each waited for a second connection could wait for each other. A fork can't share this one.
+        if self._is_served or os.getpid() != process_id:
+            return wrapper.get_new_connection(params)
+        self._is_served = True
+        target = _find_target(params)
+        if spare := self._take_own() or self._spares.take():
+            raw = None
+            if spare.target == target and not is_dead(spare.wrapper):
+                raw, spare.wrapper.connection = spare.wrapper.connection, None
+                wrapper.isolation_level = getattr(spare.wrapper, "isolation_level", None)
+            spare.close()
+            if raw is not None:
+                return raw
+        if target != self._spares.target:  # The task has pointed the alias at another database.
+            return wrapper.get_new_connection(params)
+        return _wait_for_login(lambda: wrapper.get_new_connection(params.copy()))
+
+
+def _wait_for_login(log_in: Callable[[], Any]) -> Any:
+    until, pause = time.monotonic() + _WAIT_SECONDS, 0.1
+    while time.monotonic() < until:
+        try:
+            return log_in()
+        except SoftTimeLimitExceeded:
+            raise
+        except Exception:  # A backend can raise anything, for example if its token service is down.
+            time.sleep(random.uniform(pause / 2, pause))  # noqa: S311
+            pause = min(2 * pause, _MAX_PAUSE_SECONDS)
+    return log_in()
 
 
 #: Set while a slot runs a task.
-slot_connections: ContextVar[SpareConnections | None] = ContextVar("pgbroker_slot_connections", default=None)
-
-
-def hide_clean_connections(task: Any, state: str | None = None, **_: Any) -> None:
-    """Receive ``task_postrun`` before Celery does."""
-    if (spares := slot_connections.get()) and not task.request.is_eager:
-        spares.hide_clean(resets=state == states.SUCCESS)
-
-
-def _shares_process() -> bool:
-    return threading.current_thread() is not threading.main_thread()
-
-
-def _can_keep(wrapper: Any) -> bool:
-    return is_clean(wrapper.connection) and not has_open_transaction(wrapper)
-
-
-def _hide(wrapper: Any) -> _Hidden:
-    raw, wrapper.connection = wrapper.connection, None
-    return _Hidden(wrapper, raw, wrapper.settings_dict.copy(), time.monotonic())
-
-
-def _restore(hidden: _Hidden) -> None:
-    """Meanwhile, a project's receiver may have opened another connection, or pointed the alias at another database."""
-    wrapper = connections[hidden.wrapper.alias]
-    if wrapper is hidden.wrapper and wrapper.connection is None and wrapper.settings_dict == hidden.settings:
-        wrapper.connection = hidden.raw
-    else:
-        hidden.close()
+slot_loans: ContextVar[tuple[Loan, ...]] = ContextVar("pgbroker_slot_loans", default=())

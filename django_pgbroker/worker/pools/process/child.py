@@ -247,7 +247,7 @@ class Child:
             errors = _import_like_worker(config)
         self._statements.start()
         self._directory.database = config.database
-        self._starts = ChildStarts(config.database, config.lease_seconds)
+        self._starts = ChildStarts(config.lease_seconds)
         self._logins = SlotLogins(self._directory, self._return_claims)
         self._link = ChildLink(self._page, self._send)
         if config.logs_jobs:
@@ -309,7 +309,7 @@ class Child:
         """Return whether the job may start."""
         if (job_type := self._directory.job_types.get(claim.job_type_id)) is None:
             return False  # It was claimed before the worker knew that its type is missing here.
-        return not job_type.at_most_once or self._starts.record(claim)
+        return not job_type.at_most_once or self._starts.record(claim, connections[self._logins.database])
 
     def _return_claims(self) -> None:
         self._send(pack_object(Frame.NO_CONNECTION, [claim.lease_token for claim in pop_all(self._waiting)]))

@@ -3,24 +3,22 @@
 import threading
 import time
 from collections import deque
+from typing import Any
 
 from django_pgbroker.domain.records import ClaimedJob
-from django_pgbroker.runtime.db.job_sessions import ignoring_use
-from django_pgbroker.store.gateway import CallerGateway, autocommit
+from django_pgbroker.store.direct_gateway import DirectGateway
 from django_pgbroker.store.leases import record_starts
-from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.worker.pools.base import pop_all
 from django_pgbroker.worker.pools.starts import RETRY_SECONDS
 
 
 class ChildStarts:
-    """Record each start with the successes before it, on the Django connection that handlers use. Thread-safe.
+    """Record each start with the successes before it, on the connection that its handler gets. Thread-safe.
 
     After a crash, only the last job of each slot is then in doubt.
     """
 
-    def __init__(self, database: str, lease_seconds: float) -> None:
-        self._database = database
+    def __init__(self, lease_seconds: float) -> None:
         self._lease_seconds = lease_seconds
         #: The at-most-once jobs that have succeeded since the last call of ``record()``.
         self.succeeded: deque[ClaimedJob] = deque()
@@ -30,33 +28,31 @@ class ChildStarts:
         self._waiting: dict[int, ClaimedJob] = {}
         self._recorded: set[int] = set()
 
-    def record(self, claim: ClaimedJob | None) -> bool:
+    def record(self, claim: ClaimedJob | None, wrapper: Any) -> bool:
         """Return whether the job may start. Without one, only record the successes. Raises the database's errors."""
-        if self._try(claim):
+        if self._try(claim, wrapper):
             return True
         time.sleep(RETRY_SECONDS)
-        return self._try(claim)
+        return self._try(claim, wrapper)
 
-    def _try(self, claim: ClaimedJob | None) -> bool:
+    def _try(self, claim: ClaimedJob | None, wrapper: Any) -> bool:
         if claim is None:
             with self._committing:
-                self._commit()
+                self._commit(wrapper)
             return True
         self._waiting[token := claim.lease_token] = claim
         try:
             with self._committing:
                 if token not in self._recorded:
-                    self._commit()
+                    self._commit(wrapper)
             return token in self._recorded
         finally:
             self._waiting.pop(token, None)
             self._recorded.discard(token)
 
-    def _commit(self) -> None:
+    def _commit(self, wrapper: Any) -> None:
         claims = [each for token, each in self._waiting.copy().items() if token not in self._recorded]
         if not (claims or self.succeeded):
             return
-        gateway = CallerGateway(self._database)
-        with all_tenants(), ignoring_use(gateway.connection), autocommit(gateway.connection):
-            started = record_starts(gateway, claims, pop_all(self.succeeded), self._lease_seconds)
+        started = record_starts(DirectGateway(wrapper), claims, pop_all(self.succeeded), self._lease_seconds)
         self._recorded.update(each.lease_token for each in claims if each.id in started)
