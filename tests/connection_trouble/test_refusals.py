@@ -245,10 +245,10 @@ def test_jobs_that_never_began_return_to_their_queue(site, start, send, end):
     handles = hang_in_login(site, send, ["thread_once", "async_once", "ours", "theirs"])
     expires_at = Job.objects.get(pk=handles["theirs"].id).lease_expires_at
     wait_until(Job.objects.filter(pk=handles["theirs"].id, lease_expires_at__gt=expires_at).exists, "a heartbeat")
-    for worker in site.workers:
-        (os.killpg if end == "kill" else os.kill)(
-            worker.pid, signal.SIGQUIT if end == "cold shutdown" else signal.SIGKILL
-        )
+    cold = [(signal.SIGTERM, signal.SIGINT), (signal.SIGQUIT,)]  # For our worker, and for Celery's.
+    for worker, numbers in zip(site.workers, cold, strict=True):
+        for number in numbers if end == "cold shutdown" else [signal.SIGKILL]:
+            (os.killpg if end == "kill" else os.kill)(worker.pid, number)
     for worker in site.workers:
         wait_until(lambda worker=worker: not worker.is_alive, "the worker exits")
     (site.folder / "default.slow").unlink()
