@@ -254,5 +254,6 @@ limit %(batch)s::bigint;
 select job_id
 from (
     {{ job_keys(%(ids)s::bigint[]) }}
+    offset 0
 ) as keys
 where job_id = any ((select job_ids {{ find_key(key_id) }})::bigint[]);

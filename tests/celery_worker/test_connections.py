@@ -46,14 +46,21 @@ def test_a_connection_that_celery_leaves_open_is_reset(site, pool, options, cele
     assert site.call("await_in_transaction") == [1, True], "a task keeps its session until it ends"
 
 
-@pytest.mark.parametrize("pool", ["prefork", "threads"])
-def test_a_task_sets_up_its_own_connection_at_its_first_query(site, pool):
+@pytest.mark.parametrize(
+    ("pool", "engine"),
+    [
+        ("prefork", "django.db.backends.postgresql"),
+        ("threads", "django.db.backends.postgresql"),
+        ("prefork", "tests.celery_worker.site.backend"),
+    ],
+)
+def test_a_task_sets_up_its_own_connection_at_its_first_query(site, pool, engine):
     own = connection.settings_dict["NAME"]
     calls = [(own, "a"), (own, None), ("postgres", "b"), (own, "c"), (own, "d")]
     for database, name in calls:
         site.send("add", 1, 1)
         site.send("read_session", name, database)
-    site.start(f"-c 1 -P {pool}")
+    site.start(f"-c 1 -P {pool}", database={**database_of_this_run(), "ENGINE": engine})
     wait_until(lambda: not Job.objects.exists(), "all tasks finish")
 
     assert [each for each in site.records if each.startswith("read")] == [f"read {a} {b}" for a, b in calls]

@@ -18,8 +18,12 @@ def find_exceptions(root):
     return {(path, name) for path, name, bases in classes if bases & names}
 
 
+#: These were directives to the worker, and never a job's error.
+DELETED = {("django_pgbroker/worker/handlers/postponing.py", "DatabaseNeeded")}
+
+
 def test_the_exceptions_of_the_last_release_are_defined_in_the_same_modules():
     released = find_exceptions(find_release([*RELEASES.values()][-1]))
 
     assert {("django_pgbroker/runtime/redaction.py", "RedactedError")} < released
-    assert released - find_exceptions(ROOT) == set()
+    assert released - find_exceptions(ROOT) <= DELETED

@@ -55,10 +55,10 @@ def test_the_other_version_keeps_queue_names_priorities_limits_and_retries(versi
 def test_workers_of_both_versions_are_elected_and_take_jobs_in_turn(versions, owner_crew):
     old, new = versions
     old.run("shop mailroom.migrate")
-    [old_worker] = wait_until_ready(old.start("django pgbroker_worker"))
+    [old_worker] = wait_until_ready(old.start("django pgbroker_worker --queues default"))
 
     new.run("shop mailroom.migrate")
-    [new_worker] = wait_until_ready(new.start("django pgbroker_worker"))
+    [new_worker] = wait_until_ready(new.start("django pgbroker_worker --queues default"))
 
     wait_until(lambda: owner_crew.one(ELECTED) == 2, "both workers have stored their groups")
     assert owner_crew.one("select count(distinct wake_groups) from pgbroker.worker") == 1

@@ -70,8 +70,9 @@ def write_in_loop(name, alias):
 @signals.task_prerun.connect
 def look_up_customer(args, **_):
     if args and str(args[0]).startswith("customer"):
-        query("default")
-        record(f"found {args[0]}")
+        with connections["default"].cursor() as cursor:
+            cursor.execute("select count(*) from pg_stat_activity where usename = current_user")
+            record(f"connections: {cursor.fetchone()[0]}")
 
 
 def write_chunk(jobs):

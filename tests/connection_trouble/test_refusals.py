@@ -222,12 +222,10 @@ def test_the_event_loop_of_a_task_gets_its_connection(site, start, send, databas
     assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
 
 
-def test_a_receiver_before_the_task_gets_its_connection(site, start, send, databases):
-    start("theirs", slots=2)
-    run_sql(f"alter role {databases['default']['USER']} connection limit 1")
-    handles = {name: send("theirs", name) for name in (f"customer {number}" for number in range(10))}
-    assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
-    assert {f"found {name}" for name in handles} <= set(site.records)
+def test_a_receiver_before_the_task_gets_its_connection(site, start, send):
+    start("theirs")
+    assert read_endings(site, {"customer": send("theirs", "customer")}) == {"customer": RAN_ONCE}
+    assert "connections: 1" in site.records
 
 
 def hang_in_login(site, send, kinds, **options):
@@ -286,18 +284,22 @@ def test_tasks_without_queries_share_their_logins_and_then_keep_no_connection(si
     wait_until(lambda: not count_slot_connections(databases), "the slot has closed its connections", seconds=25)
 
 
-@pytest.mark.parametrize("pool", ["gevent", "threads"])
-def test_many_tasks_keep_few_connections_and_wait_for_the_others(site, start, send, databases, pool):
-    start("theirs", pool=pool, slots=40)
+def test_many_greenlets_without_queries_keep_few_connections(site, start, send, databases):
+    start("theirs", pool="gevent", slots=40)
     handles = {str(number): send("theirs", str(number), task="write_later") for number in range(40)}
     wait_until(lambda: sum(each.endswith("waits") for each in site.records) == 40, "all tasks are running")
     wait_until(lambda: count_slot_connections({"default": databases["default"]}) <= 8, "few are connected")
-    run_sql(f"alter role {databases['default']['USER']} connection limit 0")
     site.finish("go")
-    wait_until(lambda: sum(each.status().is_finished for each in handles.values()) >= 8, "those eight finish")
-    wait_until(lambda: set(handles) <= set(site.records), "the others have reached their query")
-    run_sql(f"alter role {databases['default']['USER']} connection limit 10")
     assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
+
+
+def test_each_of_many_threads_keeps_its_connection(site, start, failing, send):
+    start("theirs", pool="threads", slots=20)
+    handles = {str(number): send("theirs", str(number), task="write_later") for number in range(20)}
+    wait_until(lambda: sum(each.endswith("waits") for each in site.records) == 20, "all tasks are running")
+    with failing("login", "default"):
+        site.finish("go")
+        assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
 
 
 @pytest.mark.expects_errors("PoolTimeout")

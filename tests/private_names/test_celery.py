@@ -133,7 +133,7 @@ def test_a_hard_limit_stores_no_state_after_the_lease_is_lost(app, echo):
     result, finished = echo.delay(), []
     message = find_message(job_of(result).id)
     claim = ClaimedJob._make([1] * len(ClaimedJob._fields))
-    start = Start(claim, None, "default", True, None)
+    start = Start(claim, None, "default", True, SimpleNamespace(withdraw=lambda: False))
     delivery = Delivery(None, Deliver(start, message, False), lambda _, outcome: finished.append(outcome))
     delivery.follow(request := message.to_request(echo))
     request.time_start = 1

@@ -234,7 +234,7 @@ def test_schedules_continue_during_a_long_job(site, declare, ping, rows):
 
 def test_a_short_run_alerts_about_a_queue_that_it_does_not_serve(site, ping, rows):
     rows.job(rows.queue("exports"), job_type_id=rows.job_type(ping.name), due_in=-600)
-    burst(site)
+    site.command("pgbroker_worker", "--burst", "--types", "tests.*", "--queues", "default")
     assert ["exports" in each.subject for each in site.sent] == [True]
 
 

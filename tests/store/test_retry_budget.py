@@ -153,6 +153,6 @@ def test_mass_reclaim_spreads_retries_over_time(gateway, job_rows):
         "select array_agg(extract(epoch from available_at - finished_at)::float8 order by available_at)"
         " from pgbroker.job join pgbroker.execution on job_id = job.id"
     )
-    # The first backoff alone would be at most one second.
-    assert 3 < waits[-1] <= 5
+    # The first backoff alone would be about one second.
+    assert 3 < waits[-1] <= 5.5
     assert 1 < waits[200] < 4

@@ -289,7 +289,11 @@ def test_jobs_that_take_turns_keep_their_own_settings(configure, declare, run_un
     assert [each.result() for each in handles] == [["acme"] * 2, ["globex"] * 2, ['"$user", public', ""]]
 
 
-@pytest.mark.parametrize("binds_on_server", [False, True])
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"server_side_binding": True}, {"server_side_binding": True, "prepare_threshold": 0}],
+    ids=["client", "server", "prepared"],
+)
 @pytest.mark.parametrize(
     ("change", "params"),
     [
@@ -307,10 +311,12 @@ def test_jobs_that_take_turns_keep_their_own_settings(configure, declare, run_un
     ],
 )
 def test_an_async_job_keeps_any_setting(
-    configure, declare, run_until_empty, *, request, settings, change, params, binds_on_server
+    configure, declare, run_until_empty, *, request, settings, change, params, options
 ):
+    if "prepare_threshold" in options and ";" in change:
+        options = {**options, "prepare_threshold": 1}  # Several statements can't be prepared.
     settings.PGBROKER = {**QUICK, "ASYNC_DATABASE_THREADS": 1}
-    configure("other", OPTIONS={"server_side_binding": binds_on_server})
+    configure("other", OPTIONS=options)
     body = "(name text) language sql as 'select set_config(''search_path'', name, false)'"
     query(f"create or replace procedure enter_tenant{body}")
     query(f"create or replace function use_tenant{body.replace(')', ') returns text', 1)}")

@@ -13,7 +13,6 @@ from celery.exceptions import Ignore
 
 from django_pgbroker.contrib.celery.connections import run_outside_transaction
 from django_pgbroker.contrib.celery.consumer.link import Finished
-from django_pgbroker.contrib.celery.consumer.spare_connections import slot_loans
 from django_pgbroker.contrib.celery.hidden_arguments import filter_celerys_records, read_call, watch_request
 from django_pgbroker.contrib.celery.job_types import NO_RETRY_REASON
 from django_pgbroker.contrib.celery.messages import TaskMessage
@@ -99,8 +98,6 @@ def _enter(task: Any, **_: Any) -> None:
         if running.claim:
             hold_message.set(running.hold)
             enter_job(running.claim)
-        for loan in slot_loans.get():
-            loan.offer_again()
 
 
 def _find_running(request: Any) -> _RunningTask | None:

@@ -68,7 +68,7 @@ class _Session:
             self._reset_settings += f"; set role {sql.quote(role)}"
         # A backend can set up a session while it logs in. With a pool, Django calls it for each use.
         logins = (wrapper.connect, wrapper.get_new_connection)
-        self.needs_login = not (wrapper.pool or all(map(_is_built_in, logins)))
+        self.needs_login = not (wrapper.pool or all(map(is_built_in, logins)))
         self.pooler: Pooler | None = None
         self._built_in_receivers: list[Any] | None = None
 
@@ -109,14 +109,14 @@ class _Session:
             wrapper.init_connection_state()
             called = [receiver for receiver, _ in connection_created.send(sender=type(wrapper), connection=wrapper)]
         wrapper.execute_wrappers[:] = execute_wrappers  # A receiver would add its own again for each job.
-        if all(map(_is_built_in, [type(wrapper), wrapper.init_connection_state, *called])):
+        if all(map(is_built_in, [type(wrapper), wrapper.init_connection_state, *called])):
             self._built_in_receivers = receivers
 
 
 _read_attributes = attrgetter("row_factory", "isolation_level", "read_only", "deferrable", "prepare_threshold")
 
 
-def _is_built_in(code: object) -> bool:
+def is_built_in(code: object) -> bool:
     return str(getattr(code, "__module__", "")).startswith(("django.", "django_pgbroker."))
 
 
@@ -142,6 +142,12 @@ class _NotingCursor:
         if session := _sessions.get(connection):
             session.has_settings = session.has_objects = True
         super().__init__(connection, *args, **options)  # type: ignore[call-arg]
+
+    def _send_query_prepared(self: Any, name: bytes, query: Any, **options: Any) -> None:
+        """The cursor keeps no record of a prepared query."""
+        if (session := _sessions.get(self.connection)) and session.changes:
+            session.changes.note_query(query)
+        super()._send_query_prepared(name, query, **options)  # type: ignore[misc]
 
 
 class _Thread(threading.local):

@@ -55,8 +55,10 @@ class SettingChanges:
     def note(self, cursor: psycopg.Cursor[Any]) -> None:
         """Call this for each result."""
         self.may_have_changed |= isinstance(cursor, psycopg.ServerCursor)
-        if not (sent := last_query(cursor)):
-            return
+        if sent := last_query(cursor):
+            self.note_query(sent)
+
+    def note_query(self, sent: Any) -> None:
         if _MAY_SET.search(b";" + sent.query) and not _IS_OURS.search(sent.query):
             if not self.may_have_changed:
                 self.may_have_changed, self._words = True, set()

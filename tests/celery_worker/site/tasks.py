@@ -27,6 +27,7 @@ from psycopg.rows import dict_row
 
 from django_pgbroker import current_tenant
 from tests.celery_worker.site.app import app
+from tests.celery_worker.site.backend.base import DatabaseWrapper, customer
 
 FOLDER = Path(settings.CELERY_FOLDER)
 
@@ -338,16 +339,9 @@ def use_session():
     return connection.connection.info.get_parameters().get("tcp_user_timeout")
 
 
-class Customer(threading.local):
-    name = None
-
-
-customer = Customer()
-
-
 @receiver(connection_created)
 def name_customer(connection, **_):
-    if customer.name:
+    if customer.name and not isinstance(connection, DatabaseWrapper):
         connection.cursor().execute("select set_config('shop.customer', %s, false)", [customer.name])
 
 

@@ -31,23 +31,25 @@ dispatched_start: ContextVar[Start | None] = ContextVar("pgbroker_dispatched_sta
 
 def start_tasks_in_slots(pool: Any) -> None:
     """Celery has no hook that can keep a task from starting. Call this before its consumer reads the method."""
-    pool.apply_async = partial(_apply_async, pool.apply_async)
+    pool.apply_async = partial(_apply_async, pool.apply_async, pool.is_green)
 
 
-def _apply_async(apply_async: Callable[..., Any], target: Any, args: Any = None, *more: Any, **options: Any) -> Any:
+def _apply_async(
+    apply_async: Callable[..., Any], is_green: bool, target: Any, args: Any = None, *more: Any, **options: Any
+) -> Any:
     if start := dispatched_start.get():
         dispatched_start.set(None)
-        target, args = _run, (start, target, *(args or ()))
+        target, args = _run, (start, is_green, target, *(args or ()))
     return apply_async(target, args, *more, **options)
 
 
 class _Slots:
     """What the slots of one process share for the tasks of one database."""
 
-    def __init__(self, database: str) -> None:
+    def __init__(self, database: str, is_green: bool) -> None:
         self.logins = Logins(database)
         self.starts = ChildStarts(get_settings().lease_seconds)
-        self.spares = [SpareConnections(alias) for alias in self.logins.aliases]
+        self.spares = [SpareConnections(alias, is_green) for alias in self.logins.aliases]
         #: A thousand greenlets must not all log in at once.
         self.starting = threading.Semaphore(MAX_UNUSED)
 
@@ -75,8 +77,8 @@ class _Slots:
 _find_slots = cache(_Slots)
 
 
-def _run(start: Start, trace: Callable[..., Any], *args: Any, **options: Any) -> Any:
-    slots = _find_slots(start.database)
+def _run(start: Start, is_green: bool, trace: Callable[..., Any], *args: Any, **options: Any) -> Any:
+    slots = _find_slots(start.database, is_green)
     try:
         try:
             returned = slots.begin(start)

@@ -5,29 +5,23 @@ expects it, and a task that never queries leaves it untouched for the next.
 """
 
 import os
-import random
+import sys
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
-from celery.exceptions import SoftTimeLimitExceeded
 from django.db import connections
 
 from django_pgbroker.runtime.db.connections import UNUSED_SECONDS
+from django_pgbroker.runtime.db.job_sessions import is_built_in
 from django_pgbroker.worker.handlers.hygiene import is_dead
 
-#: The most connections to one alias that a process holds for running tasks before their first query. It can have a
-#: thousand greenlets that never query.
+#: The most idle connections to one alias, and the most that greenlets hold before their first query.
 MAX_UNUSED = 8
-
-#: How long the first query of a task without a connection waits for one, and the longest pause between its logins.
-_WAIT_SECONDS = 600.0
-_MAX_PAUSE_SECONDS = 4.0
 
 type _Params = dict[str, Any]
 
@@ -62,14 +56,13 @@ def _find_target(params: _Params) -> _Params:
 class SpareConnections:
     """The idle connections of one process to one alias."""
 
-    def __init__(self, alias: str) -> None:
+    def __init__(self, alias: str, is_green: bool) -> None:
         self.alias = alias
-        #: Where the latest one led.
-        self.target: _Params | None = None
         # Other threads may be waiting for Django's pool, which keeps connections open itself.
-        is_shared = threading.current_thread() is not threading.main_thread()
+        is_shared = is_green or threading.current_thread() is not threading.main_thread()
         self._limit = 0 if is_shared and connections[alias].settings_dict["OPTIONS"].get("pool") else MAX_UNUSED
-        self.holders = threading.Semaphore(self._limit)
+        #: A thousand greenlets that never query must not take all of the server's connections.
+        self.holders = threading.Semaphore(self._limit if is_green else sys.maxsize)
         #: Oldest first. Whoever removes one owns it.
         self._idle = deque[_Spare]()
         self._closing = threading.Lock()
@@ -107,16 +100,15 @@ class Loan:
         #: Lists, because the task's threads take from them.
         self._own: list[_Spare] = []
         self._offered_to: list[Any] = []
-        self._is_holder = self._is_served = False
+        self._is_holder = False
         self.wrapper: Any = connections[spares.alias]
         if self.wrapper.connection is None:  # Celery leaves it open with CELERY_DB_REUSE_MAX.
             self._own.append(spares.take() or _Spare(spares.alias))
             self.wrapper = self._own[0].wrapper
 
     def hold(self) -> None:
-        """Keep the open connection for the task, unless too many running tasks haven't used theirs."""
+        """Keep the open connection for the task, unless too many greenlets haven't used theirs."""
         if self._own:
-            self._spares.target = self._own[0].target
             self._is_holder = self._spares.holders.acquire(blocking=False)
             if not self._is_holder:
                 self.end()
@@ -126,12 +118,6 @@ class Loan:
         wrapper: Any = connections[self._spares.alias]
         self._offered_to.append(wrapper)
         wrapper.get_new_connection = partial(self._log_in, wrapper, os.getpid())
-
-    def offer_again(self) -> None:
-        """Before the task itself, Celery closes a connection that a receiver of ``task_prerun`` has opened."""
-        if self._is_served and self._offered_to[0].connection is None:
-            self._is_served = False
-            self.offer()
 
     def end(self) -> None:
         while self._offered_to:
@@ -150,35 +136,15 @@ class Loan:
 
     def _log_in(self, wrapper: Any, process_id: int, params: _Params) -> Any:
         vars(wrapper).pop("get_new_connection", None)
-        # Tasks that each waited for a second connection could wait for each other. A fork can't share this one.
-        if self._is_served or os.getpid() != process_id:
-            return wrapper.get_new_connection(params)
-        self._is_served = True
-        target = _find_target(params)
-        if spare := self._take_own() or self._spares.take():
-            raw = None
-            if spare.target == target and not is_dead(spare.wrapper):
-                raw, spare.wrapper.connection = spare.wrapper.connection, None
-                wrapper.isolation_level = getattr(spare.wrapper, "isolation_level", None)
-            spare.close()
-            if raw is not None:
-                return raw
-        if target != self._spares.target:  # The task has pointed the alias at another database.
-            return wrapper.get_new_connection(params)
-        return _wait_for_login(lambda: wrapper.get_new_connection(params.copy()))
-
-
-def _wait_for_login(log_in: Callable[[], Any]) -> Any:
-    until, pause = time.monotonic() + _WAIT_SECONDS, 0.1
-    while time.monotonic() < until:
-        try:
-            return log_in()
-        except SoftTimeLimitExceeded:
-            raise
-        except Exception:  # A backend can raise anything, for example if its token service is down.
-            time.sleep(random.uniform(pause / 2, pause))  # noqa: S311
-            pause = min(2 * pause, _MAX_PAUSE_SECONDS)
-    return log_in()
+        if os.getpid() == process_id and (spare := self._take_own()):  # A fork can't share it.
+            with closing(spare):
+                # The task may have chosen another database, or another session through its backend's own login.
+                is_same = spare.target == _find_target(params) and is_built_in(wrapper.get_new_connection)
+                if is_same and not is_dead(spare.wrapper):
+                    wrapper.isolation_level = getattr(spare.wrapper, "isolation_level", None)
+                    raw, spare.wrapper.connection = spare.wrapper.connection, None
+                    return raw
+        return wrapper.get_new_connection(params)
 
 
 #: Set while a slot runs a task.
