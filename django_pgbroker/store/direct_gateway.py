@@ -7,7 +7,7 @@ from psycopg import ClientCursor, sql
 from django_pgbroker.store.gateway import Params, run_directly
 from django_pgbroker.store.statement import statement
 
-_SETTINGS = "set transaction isolation level read committed; set local jit = off; set local pgbroker.tenants = '*'"
+_SETTINGS = "set local transaction_isolation = 'read committed'; set local jit = off; set local pgbroker.tenants = '*'"
 
 
 class DirectGateway:
