@@ -50,7 +50,7 @@ def add_network_timeouts() -> None:
     connection_created.connect(_on_connect)
     for alias in connections:
         with suppress(ImproperlyConfigured):  # This alias can't connect, and the process may never use it.
-            if connections[alias].vendor == "postgresql":
+            if connections.create_connection(alias).vendor == "postgresql":
                 _add_to(connections[alias])
 
 

@@ -21,7 +21,7 @@ MOVED = ["django_pgbroker/runtime/db"]
 INTERNAL = """
 bench compatibility demo deploy dev_environment domain migrations private_names query_plans runtime store
 known_bugs/test_b052_unknown_handlers.py row_level_security/test_policy_plans.py test_architecture.py
-admin/test_translation.py
+admin/test_translation.py connection_trouble
 test_lazy_loading.py test_links.py test_logging_docs.py test_reference.py test_requirements.py test_startup.py
 """
 

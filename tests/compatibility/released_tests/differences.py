@@ -54,7 +54,12 @@ DIFFERENCES = {
             "worker/test_default_retry.py::test_show_lists_its_delays",
             "worker/test_failures.py::test_show_lists_retry_delays_per_error_class",
         ],
+        "A refused login made a dead letter of a task, and only the next ones waited.": [
+            "celery_worker/test_connections.py::test_tasks_keep_running_on_a_full_server_after_the_shared_connection_is_lost",
+            "celery_worker/test_connections.py::test_tasks_wait_after_one_has_failed_to_log_in",
+        ],
         "A plain worker left most queues unserved, and only warned of it.": [
+            "progress/test_burst.py::test_a_short_run_alerts_about_a_queue_that_it_does_not_serve",
             "worker_processes/test_supervisor_report.py::test_a_supervisor_reports_once_and_child_processes_log_their_jobs",
         ],
         "The ID of a Django task could be guessed.": [
