@@ -157,13 +157,13 @@ def parse_id(value: int | str) -> int | None:
 
 def split_result_id(text: str) -> tuple[int | None, str | None]:
     """Return the job's ID and the random key in the ID of a Django task, such as ``42-9f86d081884c7d65...``."""
-    number, hyphen, key = text.partition("-")
-    return parse_id(number), key if hyphen else None
+    number = remove_result_key(text)
+    return parse_id(number), text[len(number) + 1 :] or None
 
 
 def remove_result_key(text: str) -> str:
     """Return the job's ID if an operator has entered the ID of a Django task, and any other text as it is."""
-    return re.sub(r"(?<=[0-9])-[0-9a-f]{32}$", "", text)
+    return re.sub(r"(?<=[0-9])-[0-9a-f]{32}\Z", "", text)
 
 
 def read_handle_id(kind: str, value: Any) -> int:

@@ -177,7 +177,7 @@ def test_the_label_is_escaped_and_the_script_gets_the_nonce():
     assert "nonce" not in render(1)
 
 
-@pytest.mark.parametrize("target", [None, "", "seven", True, 0, 2**63, [1]])
+@pytest.mark.parametrize("target", [None, "", "seven", True, 0, 2**63, [1], "13059144-7c1e-4b0a-9f3d-5e2a8c6b1d47"])
 def test_an_invalid_target_is_refused(target):
     with pytest.raises(InvalidOption):
         render(target)

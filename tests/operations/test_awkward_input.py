@@ -2,7 +2,7 @@
 
 from datetime import UTC, datetime, timedelta
 from itertools import count
-from uuid import uuid4
+from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -14,6 +14,9 @@ from django_pgbroker.testing import assert_enqueued, assert_not_enqueued
 from tests.worker.handlers import declare  # noqa: F401
 
 pytestmark = pytest.mark.usefixtures("broker_database")
+
+#: The ID of a Celery task. About one UUID in 40 has only digits before its first hyphen.
+TASK_ID = "13059144-7c1e-4b0a-9f3d-5e2a8c6b1d47"
 
 LOOKUPS = [
     lambda value: JobHandle(value).status(),
@@ -33,12 +36,21 @@ def remind(declare):  # noqa: F811
 
 def test_handle_rejects_non_integer_ids():
     for look_up in LOOKUPS:
-        for value in (str(uuid4()), uuid4(), None, True, 1.5):
+        for value in (TASK_ID, UUID(TASK_ID), None, True, 1.5):
             with pytest.raises(InvalidOption, match="integer"):
                 look_up(value)
         for value in (2**70, -1, "9" * 30):
             with pytest.raises((JobNotFound, GroupNotFound)):
                 look_up(value)
+
+
+@pytest.mark.parametrize("text", ["{:08}-7c1e-4b0a-9f3d-5e2a8c6b1d47", "{}-01-08", "{}-9", "{}-" + "f" * 33])
+def test_text_that_only_starts_with_an_id_reaches_no_job(remind, text):
+    handle = remind.enqueue()
+
+    with pytest.raises(InvalidOption):
+        JobHandle(text.format(handle.id)).cancel(actor="test")
+    assert handle.status() is broker.JobState.PENDING
 
 
 def test_an_id_can_be_a_string_of_digits(remind):
