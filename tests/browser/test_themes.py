@@ -59,6 +59,7 @@ def test_pages_are_readable(page: Page, settings, mode):
         assert page.evaluate(UNREADABLE) == [], url
         assert overflow_width(page, "html") == 0, url
     page.locator(".pgb-tools .pgb-button").first.click()
+    page.wait_for_url("**/create/")
     expect(page.locator(".pgb-field textarea").first).to_have_css("border-top-width", "1px")
     assert page.evaluate(UNREADABLE) == []
 
@@ -84,8 +85,7 @@ def test_page_through_jobs_and_redrive_one(page: Page):
     expect(rows).to_have_count(20)
     page.locator(".field-number a").last.click()
     page.get_by_role("button", name="Redrive").click()
-    if (confirm := page.locator("[name=confirmed]")).count():
-        confirm.click()
+    page.locator("[name=confirmed]").click()
     expect(page.locator(".pgb-job-summary .pgb-pending")).to_be_visible()
     for message in page.locator(".alert:has(a)").all():
         expect(message.locator("a")).to_have_css("color", message.evaluate("each => getComputedStyle(each).color"))
