@@ -43,6 +43,7 @@ from django_pgbroker.store.limits.admission import (
     send_read_poll_status,
     send_wake_parked_jobs,
 )
+from django_pgbroker.store.limits.unused_tokens import list_refundable, send_list_unused_tokens
 from django_pgbroker.store.progress import send_record_progress
 from django_pgbroker.store.waiting_jobs import read_promotion, send_promote_jobs
 from django_pgbroker.store.workflows.dependents import Released, read_released, send_release_dependents
@@ -215,13 +216,15 @@ def run_cycle(  # noqa: PLR0917
     skips_wake = shortcut is Shortcut.SUCCESSORS and bool(freed_keys)
     with nullcontext() if is_one_statement else gateway.pipelined_transaction(meanwhile):
         omitting = session.directory.omitting_successes
-        timeouts = list_retried_timeouts(others)
-        if results and (omitting or reports or timeouts):
+        timeouts, unstarted = list_retried_timeouts(others), list_refundable(others)
+        if results and (omitting or reports or timeouts or unstarted):
             send_lock_outcomes(gateway, results, omitting)
         if reports:
             progressed = send_record_progress(gateway, reports)
         if timeouts:
             send_record_timeouts(gateway, timeouts)
+        if unstarted:
+            send_list_unused_tokens(gateway, unstarted)
         if successes:
             acknowledged.append(send_acknowledge_successes(gateway, successes))
         if others:
@@ -233,9 +236,11 @@ def run_cycle(  # noqa: PLR0917
             released = send_release_dependents(gateway, sorted(completed))
         admitting = {poll.poller.queue_id for poll in polls if poll.admits}
         if skips_wake:
-            send_lock_freed_keys(gateway, freed_keys)
-        elif freed_keys or admitting:
-            woken = send_wake_parked_jobs(gateway, freed_keys, admitting, is_bounded=bool(bounded))
+            send_lock_freed_keys(gateway, freed_keys, returns_tokens=bool(unstarted))
+        elif freed_keys or admitting or unstarted:
+            woken = send_wake_parked_jobs(
+                gateway, freed_keys, admitting, is_bounded=bool(bounded), returns_tokens=bool(unstarted)
+            )
         found = [PollResult(session, poll, freed_keys) for poll in polls]
         pending = send_read_pending_jobs(gateway) if bounded else None
     if pending:

@@ -11,9 +11,11 @@ from secrets import token_hex
 import pytest
 
 from django_pgbroker import JobState, enqueue
+from django_pgbroker.domain.limits.rules import LimitKind, LimitScope
 from django_pgbroker.models import Execution, Job
 from tests.celery_broker.helpers import job_of
 from tests.fixtures.worker_logs import CONNECTION_ERRORS, KILLED_CHILD_ERRORS, TIME_LIMIT_ERRORS
+from tests.limit_enforcement.claimers import override
 from tests.maintenance.waiting import wait_until
 from tests.row_level_security.roles import run_sql
 from tests.worker_processes.processes import database_of_this_run
@@ -180,6 +182,16 @@ def test_jobs_keep_their_order(site, start, failing, send, *, kind, pool):
         wait_until_jobs_wait(site, [*handles.values()])
     assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
     assert [each for each in site.records if each in handles] == [*handles]
+
+
+@pytest.mark.parametrize("kind", ["thread_once", "async_once", "ours", "theirs"])
+def test_waiting_uses_no_token_of_a_rate_limit(site, start, failing, send, kind):
+    start(queue := "theirs" if kind == "theirs" else "ours")
+    override(LimitScope.QUEUE, queue, 1, LimitKind.RATE, per_seconds=3600, burst=1)
+    with failing("login", "default"):
+        handle = send(kind, "limited")
+        wait_until_jobs_wait(site, [handle])
+    assert read_endings(site, {"limited": handle}) == {"limited": RAN_ONCE}
 
 
 @pytest.mark.parametrize("kind", ["thread_once", "async_once", "ours", "theirs"])

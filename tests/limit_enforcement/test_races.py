@@ -7,6 +7,7 @@ import pytest
 from django.db import connections, transaction
 
 from django_pgbroker import Concurrency, JobState, RateLimit
+from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import Job
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.limits.admission import prune_limit_keys, read_woken, send_wake_parked_jobs
@@ -71,6 +72,39 @@ def test_an_acknowledgement_wakes_a_job_that_is_being_parked(declare, connect, r
         assert woken.result(60) == ["default"]
 
     assert later.status() is JobState.PENDING
+
+
+def test_a_token_returns_to_a_bucket_that_another_claim_is_using(declare, connect, rows):
+    job = declare(rate_limit=RateLimit(1, per=3600, burst=2))(work)
+    first, second = connect(), connect()
+    returned = job.enqueue()
+    [claim] = first.poll()
+    job.enqueue_many([{}] * 2)
+    is_waiting = "select cardinality(pg_blocking_pids(%s::int)) > 0"
+
+    with ThreadPoolExecutor(1) as pool:
+        with second.session.gateway.transaction():
+            assert len(poll_without_commit(second, 1).claims) == 1
+            released = pool.submit(first.finish, claim, outcome=Outcome.RELEASED, state=JobState.PENDING)
+            wait_until(lambda: released.done() or rows.one(is_waiting, first.session.process_id), "the release waits")
+        released.result(60)
+
+    assert second.claim() == [returned.id]
+
+
+def test_a_release_that_finds_its_job_locked_returns_one_token_later(declare, connect, other_gateway):
+    job = declare(rate_limit=RateLimit(1, per=3600, burst=2))(work)
+    worker = connect()
+    returned, *_ = job.enqueue_many([{}] * 3)
+    claim = min(worker.poll(), key=lambda each: each.id)
+
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select from pgbroker.job where id = %s for update", [claim.id])
+        worker.finish(claim, outcome=Outcome.RELEASED, state=JobState.PENDING)
+    assert worker.claim() == []
+    worker.finish(claim, outcome=Outcome.RELEASED, state=JobState.PENDING)
+
+    assert worker.claim() == [returned.id]
 
 
 @pytest.mark.parametrize("options", ONE_AT_A_TIME)

@@ -193,3 +193,76 @@ def test_a_bucket_is_kept_until_it_has_refilled(declare, connect, at, gateway):
     assert prune_limit_keys(gateway, 0, 100, 60) == (0, 0)
     at(3700)
     assert prune_limit_keys(gateway, 0, 100, 60) == (1, 0)
+
+
+def release(worker, *claims):
+    return worker.finish(*claims, outcome=Outcome.RELEASED, state=JobState.PENDING)
+
+
+@pytest.mark.parametrize("scope", ["type", LimitScope.QUEUE, LimitScope.TENANT])
+def test_jobs_that_return_unstarted_keep_their_tokens_and_their_place(declare, connect, at, scope):
+    job = declare(rate_limit=RateLimit(1, per=3600, burst=3) if scope == "type" else None)(call)
+    handles = job.enqueue_many([{}] * 5)
+    if scope != "type":
+        override(scope, "default", 1, LimitKind.RATE, per_seconds=3600, burst=3)
+    worker = connect()
+
+    for seconds in range(5):
+        assert worker.claim() == ids(handles[:3])
+        at(seconds + 1)
+        release(worker)
+
+    assert worker.claim() == ids(handles[:3])
+    worker.finish()
+    assert worker.claim() == []
+
+
+def test_each_key_gets_back_the_cost_of_its_own_unstarted_jobs(declare, connect, at):
+    job = declare(rate_limit=RateLimit(1, per=3600, burst=10, key="{host}", cost="{count}"))(call)
+    worker = connect()
+    returned = [job.enqueue("a", 6), job.enqueue("b", 3)]
+    job.enqueue("a", 4), job.enqueue("b", 7)
+    claims = worker.poll()
+    job.enqueue("a", 1), job.enqueue("b", 1)
+
+    release(worker, *(each for each in claims if each.id in ids(returned)))
+
+    assert worker.claim() == ids(returned)
+
+
+def test_a_token_that_the_bucket_has_replaced_is_not_returned(declare, connect, at):
+    job = declare(rate_limit=RateLimit(1, per=10))(call)
+    slow, other = connect(), connect()
+    first, second = job.enqueue_many([{}] * 2)
+    assert slow.claim() == [first.id]
+    at(11)
+    assert other.claim() == [second.id]
+
+    release(slow)
+
+    assert other.claim() == []
+    at(21.1)
+    assert other.claim() == [first.id]
+
+
+def test_a_release_that_is_sent_again_returns_no_second_token(declare, connect, at):
+    job = declare(rate_limit=RateLimit(1, per=3600))(call)
+    worker = connect()
+    first, _ = job.enqueue_many([{}] * 2)
+    [stale] = worker.poll()
+    release(worker, stale)
+    assert worker.claim() == [first.id]
+
+    release(worker, stale)
+
+    assert worker.claim() == []
+
+
+@pytest.mark.parametrize("outcome", [Outcome.INTERRUPTED, Outcome.SNOOZED, Outcome.FAILED])
+def test_a_job_that_has_started_has_used_its_token(declare, connect, at, outcome):
+    declare(rate_limit=RateLimit(1, per=3600))(call).enqueue()
+    worker = connect()
+
+    worker.finish(*worker.poll(), outcome=outcome, state=JobState.PENDING)
+
+    assert worker.claim() == []

@@ -62,12 +62,13 @@ def test_rows_read_are_bounded_by_the_batch(environment, claim, mode):
         "key_ids": "{1,2,11,12}", "queue_ids": f"{{{environment.tables.job_rows.queue}}}", "idle_seconds": 0.0,
         "unused_ids": "{13}", "starts_at": 0.0, "ends_at": 1.0, "most": 10, "due_from": 0.0, **BOUNDS,
         "is_bounded": "bound" in claim, "due_seconds": 1.0, "takes_first": True,
+        **{name: environment.work.params["acknowledge_jobs"][name] for name in ("ids", "tokens")},
     }  # fmt: skip
     cycle = [
         "claim_only_job", "lock_freed_keys", "claim_successors",
         "wake_parked_jobs", "find_skipped_jobs", claim, "lock_job_keys", "admit_jobs",
         "claim_followers", "wake_parked_jobs", "read_poll_status", "find_awaited_keys", "wake_misplaced_jobs",
-        "prune_limit_keys",
+        "prune_limit_keys", "record_timeouts", "list_unused_tokens", "lock_freed_keys", "return_tokens",
     ]  # fmt: skip
     gateway.connection.execute(f"set plan_cache_mode = force_{mode}_plan")
 
@@ -80,5 +81,7 @@ def test_rows_read_are_bounded_by_the_batch(environment, claim, mode):
         [(parked,)] = gateway.connection.execute(
             "select count(*) from pgbroker.job where parked_on not between 11 and 15"
         )
+        [(refunded,)] = gateway.connection.execute("select current_setting('pgbroker.unused_keys')::bigint[]")
 
     assert parked > 0
+    assert refunded

@@ -90,7 +90,7 @@ from unnest($1) as wanted_key (id)
 cross join lateral (select ctid as row_version, * {{ find_key(wanted_key.id) }}) as limit_key
 cross join lateral (select case when bounds_at = used_at then parked_from else '-infinity' end as parked_from) as bounds
 left join lateral (select * from pgbroker.job_limit where job_limit.id = limit_id offset 0) as job_limit on true
-cross join lateral (select job_limit.maximum / (job_limit.per_seconds + 0.02) as rate) as bucket
+cross join lateral (select {{ refill_rate }} as rate) as bucket
 cross join lateral (
     select {{ running_jobs }} as job_ids
     offset 0
@@ -183,6 +183,11 @@ from pgbroker.job
 where state = {{ job.parked }} and parked_on = $1 and claim_order >= $2
   and queue_id <> all (array(select queue.id from pgbroker.queue where paused_at is not null))
 order by claim_order, id
+
+
+-- fragment: refill_rate
+-- The tokens per second of the row "job_limit". key_usage explains the 20 ms.
+job_limit.maximum / (job_limit.per_seconds + 0.02)
 
 
 -- fragment: running_jobs

@@ -35,22 +35,34 @@ def send_admit_jobs(gateway: Gateway, worker_id: int, lease_seconds: float, *, i
 
 
 def send_wake_parked_jobs(
-    gateway: Gateway, key_ids: Iterable[int], queue_ids: Iterable[int] = (), *, is_bounded: bool = False
+    gateway: Gateway,
+    key_ids: Iterable[int],
+    queue_ids: Iterable[int] = (),
+    *,
+    is_bounded: bool = False,
+    returns_tokens: bool = False,
 ) -> psycopg.Cursor[Any]:
     """Wake the jobs that fit on ``key_ids``, and those of ``queue_ids`` whose token is due.
 
     Call this in a transaction, after its acknowledgements and before its claims. Pass ``is_bounded`` while claims need
     a lower bound.
     """
-    send_lock_freed_keys(gateway, key_ids, queue_ids, is_bounded=is_bounded)
+    send_lock_freed_keys(gateway, key_ids, queue_ids, is_bounded=is_bounded, returns_tokens=returns_tokens)
     return gateway.send("wake_parked_jobs", {"is_bounded": is_bounded})
 
 
 def send_lock_freed_keys(
-    gateway: Gateway, key_ids: Iterable[int], queue_ids: Iterable[int] = (), *, is_bounded: bool = False
+    gateway: Gateway,
+    key_ids: Iterable[int],
+    queue_ids: Iterable[int] = (),
+    *,
+    is_bounded: bool = False,
+    returns_tokens: bool = False,
 ) -> None:
     ids = {"key_ids": array_of_integers(key_ids), "queue_ids": array_of_integers(queue_ids)}
     gateway.send("lock_freed_keys", {**ids, "is_bounded": is_bounded})
+    if returns_tokens:
+        gateway.send("return_tokens")
 
 
 def read_woken(cursor: psycopg.Cursor[Any], claimed_ids: Callable[[], set[int]] = set) -> dict[str, int]:

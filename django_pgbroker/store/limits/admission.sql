@@ -194,7 +194,7 @@ where (
 
 
 -- name: lock_freed_keys
--- purpose: lock the keys that may have room again, for wake_parked_jobs
+-- purpose: lock the keys that may have room again, including those from list_unused_tokens, for wake_parked_jobs
 -- params:  key_ids bigint[], queue_ids bigint[] (also lock the keys whose next token is due for a job of these queues),
 --          is_bounded boolean (see timers_from)
 -- returns: nothing
@@ -206,7 +206,7 @@ select set_config(
     array(
         select found.id
         from (
-            select unnest(%(key_ids)s::bigint[]) as id
+            select unnest(%(key_ids)s::bigint[] || {{ passed('pgbroker.unused_keys', bigint[]) }}) as id
             union
             select due.id
             from unnest(%(queue_ids)s::bigint[]) as polled (id)

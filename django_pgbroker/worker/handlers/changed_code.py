@@ -109,7 +109,7 @@ class ArgumentLoader:
         gateway = CallerGateway(self._directory.database)
         with Scoped(scope_of_job(claim.tenant_name)), autocommit(gateway.connection):
             set_upcast_header(gateway, claim, json.dumps({UPCAST_HEADER: {claim.version: wanted, "source": source}}))
-        raise NotStarted(release(claim))
+        raise NotStarted(release(claim)._replace(cause=OutcomeCause.ARGUMENT_MISMATCH))
 
 
 def may_have_old_limit_keys(job_type: JobType, claim: ClaimedJob) -> bool:
