@@ -67,6 +67,26 @@ def write_in_loop(name, alias):
     asyncio.run(awrite(name, alias))
 
 
+@shared_task(name="send_first", bind=True)
+def send_first(task, name, action):
+    """Send a message before the first query, which Celery's worker does from another thread."""
+    if task.request.retries:
+        return record(name)
+    record(f"{name} waits")
+    wait_until(RECORDS.with_name("go").exists, "the test lets it go on")
+    match action:
+        case "retry as a new job":
+            raise task.retry(countdown=0, priority=7)
+        case "replace":
+            return task.replace(task.app.signature("free", [name], queue=_queue_of(task)))
+
+    async def send():
+        task.app.send_task("free", [name], queue=_queue_of(task))
+
+    asyncio.run(send())
+    return query("default")
+
+
 @signals.task_prerun.connect
 def look_up_customer(args, **_):
     if args and str(args[0]).startswith("customer"):

@@ -12,7 +12,7 @@ import pytest
 
 from django_pgbroker import JobState, enqueue
 from django_pgbroker.domain.limits.rules import LimitKind, LimitScope
-from django_pgbroker.models import Execution, Job
+from django_pgbroker.models import ArchivedJob, Execution, Job
 from tests.celery_broker.helpers import job_of
 from tests.fixtures.worker_logs import CONNECTION_ERRORS, KILLED_CHILD_ERRORS, TIME_LIMIT_ERRORS
 from tests.limit_enforcement.claimers import override
@@ -296,22 +296,43 @@ def test_tasks_without_queries_share_their_logins_and_then_keep_no_connection(si
     wait_until(lambda: not count_slot_connections(databases), "the slot has closed its connections", seconds=25)
 
 
-def test_many_greenlets_without_queries_keep_few_connections(site, start, send, databases):
-    start("theirs", pool="gevent", slots=40)
-    handles = {str(number): send("theirs", str(number), task="write_later") for number in range(40)}
-    wait_until(lambda: sum(each.endswith("waits") for each in site.records) == 40, "all tasks are running")
+@pytest.mark.parametrize("pool", ["threads", "gevent"])
+def test_many_slots_keep_few_connections_and_outlast_an_outage(site, start, failing, send, databases, *, pool):
+    start("theirs", pool=pool, slots=30)
+    handles = {str(number): send("theirs", str(number), task="write_later") for number in range(30)}
+    wait_until(lambda: sum(each.endswith("waits") for each in site.records) == 30, "all tasks are running")
     wait_until(lambda: count_slot_connections({"default": databases["default"]}) <= 8, "few are connected")
+    with failing("login", "default"):
+        site.finish("go")
+        wait_until(lambda: set(site.records) >= set(handles), "each task has reached its query")
+        wait_until(lambda: any(each.status().is_finished for each in handles.values()), "some had a connection")
+    assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
+
+
+def test_threads_that_never_query_leave_djangos_pool_alone(site, start, send, databases):
+    databases["default"]["OPTIONS"] = {"pool": {"min_size": 2}}
+    start("theirs", pool="threads", slots=6)
+    handles = {str(number): send("theirs", str(number), task="write_later") for number in range(6)}
+    wait_until(lambda: sum(each.endswith("waits") for each in site.records) == 6, "all tasks are running")
     site.finish("go")
     assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
 
 
-def test_each_of_many_threads_keeps_its_connection(site, start, failing, send):
-    start("theirs", pool="threads", slots=20)
-    handles = {str(number): send("theirs", str(number), task="write_later") for number in range(20)}
-    wait_until(lambda: sum(each.endswith("waits") for each in site.records) == 20, "all tasks are running")
-    with failing("login", "default"):
-        site.finish("go")
-        assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
+@pytest.mark.parametrize("pool", ["prefork", "threads"])
+@pytest.mark.parametrize("action", ["retry as a new job", "replace", "send from async code"])
+def test_a_task_sends_on_the_connection_of_its_slot(site, start_workers, databases, pool, action):
+    start_workers("theirs", pool=pool, slots=2, DATABASES={"default": databases["default"]})
+    for name in "ab":
+        site.send("send_first", name, action, queue="theirs")
+        site.wait_for(f"{name} waits")
+    run_sql(f"alter role {databases['default']['USER']} nologin")
+    site.finish("go")
+    wait_until(lambda: Job.objects.count() + ArchivedJob.objects.count() > 4, "both tasks have sent", seconds=50)
+    run_sql(f"alter role {databases['default']['USER']} login")
+
+    wait_until(lambda: not Job.objects.exists(), "the tasks finish")
+    assert set(ArchivedJob.objects.values_list("state", flat=True)) == {JobState.COMPLETED}
+    assert (site.records.count("a"), site.records.count("b")) == (1, 1)
 
 
 @pytest.mark.expects_errors("PoolTimeout")

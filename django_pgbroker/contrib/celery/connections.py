@@ -6,11 +6,11 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
-from contextlib import contextmanager, suppress
-from contextvars import copy_context
+from contextlib import ExitStack, contextmanager, suppress
+from contextvars import ContextVar, copy_context
 from functools import cache, partial
 from queue import Empty, SimpleQueue
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import kombu.exceptions
 from asgiref.sync import AsyncToSync
@@ -31,20 +31,26 @@ from django_pgbroker.runtime.db.second_connections import call_on_second_connect
 from django_pgbroker.store.errors import BrokerUnavailable, find_sqlstate, is_read_only, wrap_database_error
 from django_pgbroker.store.gateway import run_directly
 
+if TYPE_CHECKING:
+    from django_pgbroker.contrib.celery.consumer.spare_connections import Loan
+
 #: How long async code waits for the thread of its request, which may itself be waiting for the event loop.
 _BUSY_SECONDS = 1.0
 
 #: The background thread closes its connections after this idle time.
 _IDLE_SECONDS = 1.0
 
-#: How long a task's retry or next step waits for the database.
-_OUTAGE_SECONDS = 60
+#: How long a task's retry or next step waits for the database, and a task for a connection that the worker owes it.
+OUTAGE_SECONDS = 60
 _RECONNECT_SECONDS = 0.5
 
 _DISK_FULL = "53100"
 
 #: ``use_database`` or ``run_outside_transaction``.
 type Use[T] = Callable[[Callable[[], T]], T]
+
+#: Set while a slot of Celery's worker runs a task.
+slot_loans: ContextVar[tuple["Loan", ...]] = ContextVar("pgbroker_slot_loans", default=())
 
 
 class BrokerConnectionError(BrokerUnavailable, kombu.exceptions.OperationalError):  # type: ignore[misc]
@@ -98,7 +104,7 @@ class _Refused(Exception):
 
 
 def _retry[T](function: Callable[[], T], use: Use[T], errors: tuple[type[Exception], ...]) -> T:
-    deadline = time.monotonic() + _OUTAGE_SECONDS
+    deadline = time.monotonic() + OUTAGE_SECONDS
     while time.monotonic() < deadline:
         with suppress(*errors):
             return use(partial(_try_write, function))
@@ -158,8 +164,16 @@ def _connecting(aliases: list[str]) -> Iterator[None]:
 
 def _submit[T](call: Callable[[], T]) -> Future[T]:
     future: Future[T] = Future()
-    _start_thread(os.getpid()).put((future, partial(copy_context().run, call)))
+    _start_thread(os.getpid()).put((future, partial(copy_context().run, _call_with_loans, call)))
     return future
+
+
+def _call_with_loans[T](call: Callable[[], T]) -> T:
+    """The server may have no room for a login, because the task's slot holds a connection that it hasn't used."""
+    with ExitStack() as stack:
+        for loan in slot_loans.get():
+            stack.enter_context(loan.borrow())
+        return call()
 
 
 def _is_in_event_loop() -> bool:

@@ -12,7 +12,7 @@ from typing import Any
 from asgiref.sync import ThreadSensitiveContext
 from django.db import connections
 
-from django_pgbroker.contrib.celery.consumer.spare_connections import slot_loans
+from django_pgbroker.contrib.celery.connections import slot_loans
 from django_pgbroker.runtime.db.job_sessions import own_sessions
 from django_pgbroker.worker.handlers.hygiene import (
     OneThread,

@@ -10,7 +10,8 @@ from typing import Any, NamedTuple
 from celery.exceptions import SoftTimeLimitExceeded
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.contrib.celery.consumer.spare_connections import MAX_UNUSED, Loan, SpareConnections, slot_loans
+from django_pgbroker.contrib.celery.connections import slot_loans
+from django_pgbroker.contrib.celery.consumer.spare_connections import MAX_UNUSED, Loan, SpareConnections
 from django_pgbroker.contrib.celery.consumer.tickets import Start
 from django_pgbroker.runtime.db.django_connections import discard_connection
 from django_pgbroker.runtime.db.job_sessions import own_sessions
