@@ -87,6 +87,12 @@ def send_first(task, name, action):
     return query("default")
 
 
+@shared_task(name="write_to_both")
+def write_to_both(name, alias):
+    write_later(name, alias)
+    write(f"{name} again", "jobs")
+
+
 @signals.task_prerun.connect
 def look_up_customer(args, **_):
     if args and str(args[0]).startswith("customer"):

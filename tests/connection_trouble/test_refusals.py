@@ -309,6 +309,21 @@ def test_many_slots_keep_few_connections_and_outlast_an_outage(site, start, fail
     assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
 
 
+def test_a_task_waits_for_all_its_connections_and_no_other_starts(site, start, failing, send, databases):
+    start("theirs", pool="threads", slots=13)
+    handles = {str(number): send("theirs", str(number), task="write_to_both") for number in range(12)}
+    wait_until(lambda: sum(each.endswith("waits") for each in site.records) == 12, "all tasks are running")
+    wait_until(lambda: count_slot_connections(databases) <= 16, "eight have their connections")
+    with failing("login", "jobs"):
+        site.finish("go")
+        wait_until(partial(site.workers[0].has_logged, "job.connection_unavailable"), "it says why the others wait")
+        wait_until(lambda: count_slot_connections({"default": databases["default"]}) <= 1, "they hold no connection")
+        handles["late"] = send("theirs", "late")
+        wait_until_jobs_wait(site, [handles["late"]])
+        assert "late" not in site.records
+    assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
+
+
 def test_threads_that_never_query_leave_djangos_pool_alone(site, start, send, databases):
     databases["default"]["OPTIONS"] = {"pool": {"min_size": 2}}
     start("theirs", pool="threads", slots=6)

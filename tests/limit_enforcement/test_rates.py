@@ -245,6 +245,20 @@ def test_a_token_that_the_bucket_has_replaced_is_not_returned(declare, connect, 
     assert other.claim() == [first.id]
 
 
+def test_a_job_that_was_claimed_before_an_operator_set_the_limit_returns_no_token(declare, connect, at):
+    job = declare()(call)
+    early, late = connect(), connect()
+    job.enqueue_many([{}] * 4)
+    assert len(early.claim(2)) == 2
+    at(1)
+    override(LimitScope.QUEUE, "default", 1, LimitKind.RATE, per_seconds=3600, burst=2)
+    assert len(late.claim()) == 2
+
+    release(early)
+
+    assert late.claim() == []
+
+
 def test_a_release_that_is_sent_again_returns_no_second_token(declare, connect, at):
     job = declare(rate_limit=RateLimit(1, per=3600))(call)
     worker = connect()

@@ -6,7 +6,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from contextvars import ContextVar, copy_context
 from functools import cache, partial
 from queue import Empty, SimpleQueue
@@ -32,7 +32,7 @@ from django_pgbroker.store.errors import BrokerUnavailable, find_sqlstate, is_re
 from django_pgbroker.store.gateway import run_directly
 
 if TYPE_CHECKING:
-    from django_pgbroker.contrib.celery.consumer.spare_connections import Loan
+    from django_pgbroker.contrib.celery.consumer.loans import Loan
 
 #: How long async code waits for the thread of its request, which may itself be waiting for the event loop.
 _BUSY_SECONDS = 1.0
@@ -40,8 +40,8 @@ _BUSY_SECONDS = 1.0
 #: The background thread closes its connections after this idle time.
 _IDLE_SECONDS = 1.0
 
-#: How long a task's retry or next step waits for the database, and a task for a connection that the worker owes it.
-OUTAGE_SECONDS = 60
+#: How long a task's retry or next step waits for the database.
+_OUTAGE_SECONDS = 60
 _RECONNECT_SECONDS = 0.5
 
 _DISK_FULL = "53100"
@@ -50,7 +50,7 @@ _DISK_FULL = "53100"
 type Use[T] = Callable[[Callable[[], T]], T]
 
 #: Set while a slot of Celery's worker runs a task.
-slot_loans: ContextVar[tuple["Loan", ...]] = ContextVar("pgbroker_slot_loans", default=())
+slot_loan: ContextVar["Loan | None"] = ContextVar("pgbroker_slot_loan", default=None)
 
 
 class BrokerConnectionError(BrokerUnavailable, kombu.exceptions.OperationalError):  # type: ignore[misc]
@@ -104,7 +104,7 @@ class _Refused(Exception):
 
 
 def _retry[T](function: Callable[[], T], use: Use[T], errors: tuple[type[Exception], ...]) -> T:
-    deadline = time.monotonic() + OUTAGE_SECONDS
+    deadline = time.monotonic() + _OUTAGE_SECONDS
     while time.monotonic() < deadline:
         with suppress(*errors):
             return use(partial(_try_write, function))
@@ -164,15 +164,13 @@ def _connecting(aliases: list[str]) -> Iterator[None]:
 
 def _submit[T](call: Callable[[], T]) -> Future[T]:
     future: Future[T] = Future()
-    _start_thread(os.getpid()).put((future, partial(copy_context().run, _call_with_loans, call)))
+    _start_thread(os.getpid()).put((future, partial(copy_context().run, _call_with_loan, call)))
     return future
 
 
-def _call_with_loans[T](call: Callable[[], T]) -> T:
+def _call_with_loan[T](call: Callable[[], T]) -> T:
     """The server may have no room for a login, because the task's slot holds a connection that it hasn't used."""
-    with ExitStack() as stack:
-        for loan in slot_loans.get():
-            stack.enter_context(loan.borrow())
+    with loan.borrow() if (loan := slot_loan.get()) else nullcontext():
         return call()
 
 

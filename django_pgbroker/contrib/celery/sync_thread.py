@@ -12,7 +12,7 @@ from typing import Any
 from asgiref.sync import ThreadSensitiveContext
 from django.db import connections
 
-from django_pgbroker.contrib.celery.connections import slot_loans
+from django_pgbroker.contrib.celery.connections import slot_loan
 from django_pgbroker.runtime.db.job_sessions import own_sessions
 from django_pgbroker.worker.handlers.hygiene import (
     OneThread,
@@ -31,7 +31,7 @@ class SyncThread(Executor):
 
     def __init__(self) -> None:
         self._thread: OneThread | None = None
-        self._loans = slot_loans.get()
+        self._loan = slot_loan.get()
         self._is_closed = False
         self._closing = Lock()
         assign_sync_thread(context := ThreadSensitiveContext(), self)
@@ -44,8 +44,8 @@ class SyncThread(Executor):
             if self._thread is None:
                 self._thread = OneThread()
                 self._thread.submit(own_sessions)
-                for loan in self._loans:
-                    self._thread.submit(loan.offer)
+                if self._loan:
+                    self._thread.submit(self._loan.offer)
             return self._thread.submit(fn, *args, **kwargs)
 
     def close(self) -> None:

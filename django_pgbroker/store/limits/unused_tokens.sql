@@ -9,7 +9,7 @@
 -- locks:   none; lock_outcomes holds the jobs
 -- index:   job_running
 -- Without these claims, the bucket might have overflowed since. So its refill is deducted, and it never has more tokens
--- than if the jobs had not been claimed.
+-- than if the jobs had not been claimed. A job that was claimed before an operator set the limit took none of its tokens.
 with released as materialized (
     select array_agg(id order by id) as ids, array_agg(leased_at order by id) as times
     from pgbroker.job
@@ -21,7 +21,7 @@ unused as (
         sum(cost) - {{ refill_rate }} * abs(date_part('epoch', pgbroker.clock() - min((select times from released)[position]))) as tokens
     from ({{ job_keys((select ids from released)) }}) as paid
     cross join lateral (select * from pgbroker.job_limit where job_limit.id = limit_id offset 0) as job_limit
-    where kind = {{ limit.rate }}
+    where kind = {{ limit.rate }} and (overridden_at > (select times from released)[position]) is not true
     group by key_id, maximum, per_seconds
 )
 select set_config('pgbroker.unused_keys', coalesce(array_agg(key_id order by key_id), '{}')::text, true)

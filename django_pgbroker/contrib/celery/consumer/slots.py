@@ -10,8 +10,9 @@ from typing import Any, NamedTuple
 from celery.exceptions import SoftTimeLimitExceeded
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.contrib.celery.connections import slot_loans
-from django_pgbroker.contrib.celery.consumer.spare_connections import MAX_UNUSED, Loan, SpareConnections
+from django_pgbroker.contrib.celery.connections import slot_loan
+from django_pgbroker.contrib.celery.consumer.loans import Lender, Loan
+from django_pgbroker.contrib.celery.consumer.spare_connections import MAX_UNUSED
 from django_pgbroker.contrib.celery.consumer.tickets import Start
 from django_pgbroker.runtime.db.django_connections import discard_connection
 from django_pgbroker.runtime.db.job_sessions import own_sessions
@@ -50,18 +51,17 @@ class _Slots:
     def __init__(self, database: str, is_green: bool) -> None:
         self.logins = Logins(database)
         self.starts = ChildStarts(get_settings().lease_seconds)
-        self.spares = [SpareConnections(alias, is_green) for alias in self.logins.aliases]
+        self.lender = Lender(self.logins, is_green)
         #: A thousand greenlets must not all log in at once.
         self.starting = threading.Semaphore(MAX_UNUSED)
 
-    def begin(self, start: Start) -> NotStarted | None:
+    def begin(self, start: Start, loan: Loan) -> NotStarted | None:
         own_sessions()  # Celery leaves sessions open in Django's pool, and with CELERY_DB_REUSE_MAX.
         check_pooled_connections()
         with self.starting:
-            slot_loans.set(loans := tuple(map(Loan, self.spares)))
-            if not self.logins.open(start.about, [loan.wrapper for loan in loans]):
+            if self.lender.waiting.locked() or not self.logins.open(start.about, wrappers := loan.take()):
                 return NotStarted(lacks_connection=True)
-            wrapper = loans[0].wrapper
+            wrapper = wrappers[0]
             try:
                 if not self.starts.record(start.claim if start.at_most_once else None, wrapper):
                     return NotStarted()
@@ -69,9 +69,8 @@ class _Slots:
                 discard_connection(wrapper)
                 self.logins.note_failure(start.about, start.database, error)
                 return NotStarted(lacks_connection=True)
-            for loan in loans:
-                loan.hold()
-                loan.offer()
+            loan.hold()
+            loan.offer()
         return None if start.ticket.use() else NotStarted()
 
 
@@ -80,9 +79,10 @@ _find_slots = cache(_Slots)
 
 def _run(start: Start, is_green: bool, trace: Callable[..., Any], *args: Any, **options: Any) -> Any:
     slots = _find_slots(start.database, is_green)
+    slot_loan.set(loan := Loan(slots.lender, start.about))
     try:
         try:
-            returned = slots.begin(start)
+            returned = slots.begin(start, loan)
             if returned and returned.lacks_connection:
                 time.sleep(REST_SECONDS)
         except SoftTimeLimitExceeded:
@@ -93,6 +93,5 @@ def _run(start: Start, is_green: bool, trace: Callable[..., Any], *args: Any, **
                 slots.starts.succeeded.append(start.claim)
         return returned
     finally:
-        for loan in slot_loans.get():
-            loan.end()
-        slot_loans.set(())
+        loan.end()
+        slot_loan.set(None)
