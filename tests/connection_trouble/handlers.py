@@ -93,6 +93,12 @@ def write_to_both(name, alias):
     write(f"{name} again", "jobs")
 
 
+@shared_task(name="idle")
+def idle():
+    record("idle")
+    wait_until(RECORDS.with_name("end").exists, "the test lets it end")
+
+
 @signals.task_prerun.connect
 def look_up_customer(args, **_):
     if args and str(args[0]).startswith("customer"):

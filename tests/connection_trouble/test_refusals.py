@@ -309,8 +309,8 @@ def test_many_slots_keep_few_connections_and_outlast_an_outage(site, start, fail
     assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
 
 
-def test_a_task_waits_for_all_its_connections_and_no_other_starts(site, start, failing, send, databases):
-    start("theirs", pool="threads", slots=13)
+def test_a_task_waits_for_all_its_connections_at_once(site, start, failing, send, databases):
+    start("theirs", pool="threads", slots=12)
     handles = {str(number): send("theirs", str(number), task="write_to_both") for number in range(12)}
     wait_until(lambda: sum(each.endswith("waits") for each in site.records) == 12, "all tasks are running")
     wait_until(lambda: count_slot_connections(databases) <= 16, "eight have their connections")
@@ -318,9 +318,29 @@ def test_a_task_waits_for_all_its_connections_and_no_other_starts(site, start, f
         site.finish("go")
         wait_until(partial(site.workers[0].has_logged, "job.connection_unavailable"), "it says why the others wait")
         wait_until(lambda: count_slot_connections({"default": databases["default"]}) <= 1, "they hold no connection")
-        handles["late"] = send("theirs", "late")
-        wait_until_jobs_wait(site, [handles["late"]])
-        assert "late" not in site.records
+    assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
+
+
+def test_no_task_starts_while_a_running_one_waits_for_a_connection(site, start, failing, send, databases):
+    start("theirs", pool="threads", slots=9)
+    for _ in range(8):
+        site.send("idle", queue="theirs")
+    site.wait_for("idle", times=8)
+    handles = {"ninth": send("theirs", "ninth", task="write_later")}
+    site.wait_for("ninth waits")
+    wait_until(lambda: count_slot_connections(databases) == 16, "the ninth has no connection")
+    handles["next"] = job_of(site.send("free", "next", queue="theirs"))
+
+    with failing("login", "default"):
+        site.finish("go")
+        wait_until(partial(site.workers[0].has_logged, "job.connection_unavailable"), "the ninth waits")
+        hang_in_login(site, send, [])
+        wait_until((site.folder / "default.logins").read_text, "its next login hangs")
+    site.finish("end")
+    wait_until_jobs_wait(site, [handles["next"]])
+    assert "next" not in site.records
+
+    (site.folder / "default.slow").unlink()
     assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
 
 
