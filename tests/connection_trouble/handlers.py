@@ -94,7 +94,9 @@ def write_to_both(name, alias):
 
 
 @shared_task(name="idle")
-def idle():
+def idle(*aliases):
+    for alias in aliases:
+        query(alias)
     record("idle")
     wait_until(RECORDS.with_name("end").exists, "the test lets it end")
 

@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import socket
+import time
 from contextlib import contextmanager
 from functools import partial
 from secrets import token_hex
@@ -11,6 +12,7 @@ from secrets import token_hex
 import pytest
 
 from django_pgbroker import JobState, enqueue
+from django_pgbroker.contrib.celery.consumer.spare_connections import SpareConnections
 from django_pgbroker.domain.limits.rules import LimitKind, LimitScope
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from tests.celery_broker.helpers import job_of
@@ -141,10 +143,14 @@ def wait_until_jobs_wait(site, handles):
     """Wait until each worker has returned jobs to their queue a few times."""
     for worker in site.workers:
         wait_until(partial(worker.has_logged, "job.connection_unavailable"), "the worker says why jobs wait")
+    wait_until_claimed_again(handles[0])
+
+
+def wait_until_claimed_again(handle):
     tokens = set()
-    claimed = Job.objects.filter(pk=handles[0].id, lease_token__isnull=False).values_list("lease_token", flat=True)
+    claimed = Job.objects.filter(pk=handle.id, lease_token__isnull=False).values_list("lease_token", flat=True)
     wait_until(
-        lambda: tokens.update(claimed.all()) or len(tokens) > 1 or handles[0].status().is_finished,
+        lambda: tokens.update(claimed.all()) or len(tokens) > 1 or handle.status().is_finished,
         "it is claimed again",
     )
 
@@ -283,6 +289,57 @@ def test_a_login_that_outlasts_a_time_limit_does_not_fail_the_task(site, start, 
     assert site.last_result.state == "PENDING"
     (site.folder / "default.slow").unlink()
     assert read_endings(site, handles) == {"theirs": RAN_ONCE}
+
+
+@pytest.mark.expects_errors(*TIME_LIMIT_ERRORS)
+@pytest.mark.parametrize(("pool", "limit"), [("prefork", "soft_time_limit"), ("gevent", "time_limit")])
+def test_a_task_gets_a_new_timer_after_a_slow_login(site, start, send, pool, limit):
+    start("theirs", pool=pool)
+    handles = hang_in_login(site, send, ["theirs"], **{limit: 20})
+    first = Job.objects.get().lease_token
+    time.sleep(2.1)
+    (site.folder / "default.slow").unlink()
+    assert read_endings(site, handles) == {"theirs": RAN_ONCE}
+    assert Execution.objects.get(job_id=handles["theirs"].id).lease_token != first
+
+
+def test_a_greenlet_that_is_killed_while_it_logs_in_returns_its_task(site, start, send):
+    """A cold shutdown does that, but with gevent it can also fail inside Celery."""
+    start("theirs", pool="gevent")
+    (kill := site.folder / "default.kill").touch()
+    assert read_endings(site, {"theirs": send("theirs", "theirs")}) == {"theirs": RAN_ONCE}
+    assert not kill.exists()
+
+
+def test_a_time_limit_that_ends_a_wait_for_djangos_pool_costs_it_no_connection(site, start, send, databases):
+    databases["default"]["OPTIONS"] = {"pool": {"min_size": 1}}
+    start("theirs", pool="gevent", slots=2)
+    site.send("idle", "default", queue="theirs")
+    site.wait_for("idle")
+    handle = job_of(site.send("free", "limited", queue="theirs", time_limit=3))
+    wait_until_claimed_again(handle)
+    site.finish("end")
+    assert read_endings(site, {"limited": handle}) == {"limited": RAN_ONCE}
+
+
+def test_a_task_takes_nothing_from_the_pool_of_an_alias_that_it_does_not_use(site, start, send, databases):
+    databases["default"]["OPTIONS"] = {"pool": {"min_size": 1}}
+    start("theirs", pool="threads", slots=2)
+    site.send("idle", "jobs", queue="theirs")
+    site.wait_for("idle")
+    assert read_endings(site, {"other": send("theirs", "other")}) == {"other": RAN_ONCE}
+    assert Job.objects.count() == 1, "the first task is still running"
+    site.finish("end")
+
+
+@pytest.mark.usefixtures("broker_database")
+def test_a_connection_whose_query_was_interrupted_serves_no_task():
+    spares = SpareConnections("default", is_green=False)
+    spare = spares.create()
+    spare.wrapper.ensure_connection()
+    spare.wrapper.connection.pgconn.send_query(b"select")
+    spares.put_back(spare)
+    assert spares.take() is None
 
 
 @pytest.mark.parametrize("pool", ["prefork", "threads", "gevent", None])

@@ -129,6 +129,8 @@ class Attempt:
             return self.on_failure(returned)
         if isinstance(returned, NotStarted):
             self.given_up = _RELEASED._replace(lacks_connection=returned.lacks_connection)
+        elif returned[0] is False:  # The greenlet was killed.
+            self._release_if_unstarted(Terminated())
         return self._call("on_success", lambda: self._read_return(*returned), returned, **options)
 
     def on_failure(self, exc_info: Any, *args: Any, **options: Any) -> None:

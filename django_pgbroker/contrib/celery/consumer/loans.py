@@ -7,7 +7,7 @@ expects it, and a task that never queries leaves it untouched for the next.
 import os
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any
@@ -53,13 +53,13 @@ class Loan:
         self._permits: list[threading.Semaphore] = []
         self._offered_to: list[Any] = []
 
-    def take(self) -> list[Any]:
+    def take(self, aliases: Iterable[str]) -> list[Any]:
         """Return a Django connection to each alias, for the worker's own statements. It may not be open yet."""
         wrappers = []
-        for alias, spares in self._lender.spares.items():
-            wrapper = connections[alias]
+        for alias in aliases:
+            wrapper, spares = connections[alias], self._lender.spares[alias]
             if wrapper.connection is None:  # Celery leaves it open with CELERY_DB_REUSE_MAX.
-                self._own[alias] = spare = self._own.pop(alias, None) or spares.take() or Spare(alias)
+                self._own[alias] = spare = self._own.pop(alias, None) or spares.take() or spares.create()
                 wrapper = spare.wrapper
             wrappers.append(wrapper)
         return wrappers
@@ -106,7 +106,7 @@ class Loan:
         is_first, self._has_logged_in = not self._has_logged_in, True
         self._stop_holding()
         if is_first and wrapper.alias not in self._own and self._can_serve(wrapper, params) and not _is_connected():
-            self._wait_for_connections()
+            self._wait_for_connections(wrapper.alias)
         return self._hand_over(wrapper, params)
 
     def _hand_over(self, wrapper: Any, params: Params) -> Any:
@@ -122,14 +122,16 @@ class Loan:
         """The task may have chosen another database, or another session through its backend's own login."""
         return self._targets.get(wrapper.alias) == find_target(params) and is_built_in(wrapper.get_new_connection)
 
-    def _wait_for_connections(self) -> None:
-        if not self._connect_all():
+    def _wait_for_connections(self, needed: str) -> None:
+        """A shared pool makes a later query wait by itself, and has too few connections to hold one in reserve."""
+        aliases = [alias for alias, spares in self._lender.spares.items() if spares.limit or alias == needed]
+        if not self._connect_all(aliases):
             with self._lender.waiting:
-                while self._offered_to and not self._connect_all():  # Async code can outlive its task.
+                while self._offered_to and not self._connect_all(aliases):  # Async code can outlive its task.
                     time.sleep(TEST_SECONDS)
 
-    def _connect_all(self) -> bool:
-        for wrapper in self.take():
+    def _connect_all(self, aliases: list[str]) -> bool:
+        for wrapper in self.take(aliases):
             try:
                 if wrapper.connection is not None and is_dead(wrapper):
                     wrapper.close()
