@@ -74,9 +74,10 @@ class _Slots:
         own_sessions()  # Celery leaves sessions open in Django's pool, and with CELERY_DB_REUSE_MAX.
         check_pooled_connections()
         with self.starting:
-            if self.lender.waiting.locked() or not self.logins.open(
-                start.about, wrappers := loan.take(self.logins.aliases)
-            ):
+            if self.lender.waiting.locked():
+                return NotStarted(lacks_connection=True)
+            wrappers = loan.take(self.logins.aliases)
+            if not self.logins.open(start.about, wrappers):
                 return NotStarted(lacks_connection=True)
             wrapper = wrappers[0]
             try:
