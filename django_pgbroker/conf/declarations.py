@@ -11,6 +11,7 @@ from django_pgbroker.domain.failures.backoff import DEFAULT_ATTEMPTS, DEFAULT_PO
 from django_pgbroker.domain.failures.classification import ErrorName, ErrorRules, read_error_rules
 from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT, TenantSettings
 from django_pgbroker.domain.names import OUTBOX_QUEUE, find_route
+from django_pgbroker.domain.payload import DEFAULT_LIMIT_BYTES
 from django_pgbroker.domain.queue_settings import MAX_AGEING_SECONDS, QueueSettings, id_range_of
 from django_pgbroker.domain.retention import MAX_DAYS, RetentionPolicy
 from django_pgbroker.domain.validation import parse_id
@@ -195,11 +196,15 @@ class Settings:
         "Over 64 savepoints in one transaction slow down other sessions. If `False`, plain enqueues use none, and a "
         "database error rolls back your `atomic()` block, as with `save()`.",
     )
-    payload_limit_bytes: int = _setting(65_536, "The maximum size of a job's arguments as UTF-8 JSON.", 256, 16_777_216)
+    payload_limit_bytes: int = _setting(
+        DEFAULT_LIMIT_BYTES,
+        "The maximum size, as UTF-8 JSON, of a job's arguments or a signal's payload in the database.",
+        256, DEFAULT_LIMIT_BYTES,
+    )  # fmt: skip
     payload_storage: str | None = _setting(
         None,
-        "The alias in `STORAGES` of a private storage for arguments that exceed `PAYLOAD_LIMIT_BYTES`. If `None`, they "
-        "are rejected.",
+        "The alias in `STORAGES` of a private storage for arguments of up to 100 MiB. It takes those over 64 KiB, or "
+        "over `PAYLOAD_LIMIT_BYTES` if you set that.",
     )
     encryption_keys: tuple[str, ...] | str = _setting(
         (),
@@ -214,7 +219,11 @@ class Settings:
     idempotency_seconds: int = _setting(
         86_400, "How long after a job is enqueued its `idempotency_key` returns the same job.", 1, 366 * 86_400
     )
-    result_limit_bytes: int = _setting(65_536, "The maximum size of a job's result as UTF-8 JSON.", 256, 16_777_216)
+    result_limit_bytes: int = _setting(
+        DEFAULT_LIMIT_BYTES,
+        "The maximum size, as UTF-8 JSON, of a job's result, a step's result or a cursor.",
+        256, DEFAULT_LIMIT_BYTES,
+    )  # fmt: skip
     lease_seconds: float = _setting(
         50,
         "How long a job's lease lasts without a heartbeat. When it expires, the job is reclaimed from its worker. The "

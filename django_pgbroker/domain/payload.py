@@ -17,7 +17,9 @@ from django_pgbroker.domain.errors import InvalidPayload, PayloadTooLarge
 from django_pgbroker.domain.redaction import redact
 from django_pgbroker.domain.text import abridge, bounded_repr
 
-DEFAULT_LIMIT_BYTES = 65_536
+DEFAULT_LIMIT_BYTES = 16 * 1024 * 1024
+#: The default limit for headers, and for arguments that stay in the database although there is a file storage.
+SMALL_LIMIT_BYTES = 65_536
 #: The limit for arguments that are offloaded to a file storage.
 MAX_PAYLOAD_BYTES = 100 * 1024 * 1024
 MAX_DEPTH = 100

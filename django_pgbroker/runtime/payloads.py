@@ -9,7 +9,7 @@ from typing import Any
 
 from django.core.files.storage import Storage, storages
 
-from django_pgbroker.conf import Settings, get_settings
+from django_pgbroker.conf import Settings, get_settings, is_configured
 from django_pgbroker.domain.arguments import Encrypted
 from django_pgbroker.domain.errors import (
     ConfigurationError,
@@ -22,7 +22,14 @@ from django_pgbroker.domain.errors import (
 )
 from django_pgbroker.domain.failures.tracebacks import summarize_error
 from django_pgbroker.domain.forwarding import forwarding_target
-from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, MAX_PAYLOAD_BYTES, TYPES_KEY, encode_arguments
+from django_pgbroker.domain.payload import (
+    ENCRYPTED_KEY,
+    FILE_KEY,
+    MAX_PAYLOAD_BYTES,
+    SMALL_LIMIT_BYTES,
+    TYPES_KEY,
+    encode_arguments,
+)
 from django_pgbroker.domain.redaction import Secrets, find_secret_options
 from django_pgbroker.domain.sensitive import (
     StoredArguments,
@@ -75,6 +82,11 @@ def dump_arguments(job_type: JobType, arguments: Mapping[str, object], settings:
 
 def find_size_limit(settings: Settings) -> int:
     return MAX_PAYLOAD_BYTES if settings.payload_storage else settings.payload_limit_bytes
+
+
+def find_small_limit(settings: Settings) -> int:
+    """Return the limit for headers, which is also the size above which arguments go to ``PAYLOAD_STORAGE``."""
+    return settings.payload_limit_bytes if is_configured("PAYLOAD_LIMIT_BYTES") else SMALL_LIMIT_BYTES
 
 
 def explain_size_limit(error: PayloadTooLarge, settings: Settings) -> PayloadTooLarge:

@@ -1,4 +1,4 @@
-"""Move arguments that exceed ``PAYLOAD_LIMIT_BYTES`` to ``PAYLOAD_STORAGE``.
+"""Move large arguments to ``PAYLOAD_STORAGE``.
 
 A file is written before its job commits, and is named after the job and the transaction. ``PayloadFilePruner`` deletes
 it when the transaction is over and the job doesn't exist, which covers both rollbacks and retention.
@@ -17,7 +17,7 @@ from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, TYPES_KEY
 from django_pgbroker.operations.enqueue.deduplicate import Stored
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.payloads import FILE_NAME, using_storage
+from django_pgbroker.runtime.payloads import FILE_NAME, find_small_limit, using_storage
 from django_pgbroker.runtime.service_calls import call_service
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.payloads import has_placeholder, name_file, set_file
@@ -59,7 +59,7 @@ def offload(gateway: CallerGateway, job_id: int, job_type: str, text: str) -> st
 
 def _is_oversize(text: str) -> bool:
     settings = get_settings()
-    return settings.payload_storage is not None and len(text.encode()) > settings.payload_limit_bytes
+    return settings.payload_storage is not None and len(text.encode()) > find_small_limit(settings)
 
 
 def _write_file(gateway: CallerGateway, job_id: int, text: str) -> str:

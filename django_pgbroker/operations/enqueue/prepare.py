@@ -43,7 +43,7 @@ from django_pgbroker.operations.enqueue.routing import choose_connection
 from django_pgbroker.plugins import capture_headers
 from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.key_holders import describe_request
-from django_pgbroker.runtime.payloads import dump_arguments
+from django_pgbroker.runtime.payloads import dump_arguments, find_small_limit
 from django_pgbroker.runtime.running_job import find_parent_id, inherit
 from django_pgbroker.tenancy import choose_tenant
 
@@ -141,7 +141,7 @@ def _collect_headers(settings: Settings, retry: RetryPolicy | None, own: Mapping
         headers[RETRY_HEADER] = write_retry(retry)
     headers |= own
     try:
-        return encode_arguments(headers, settings.payload_limit_bytes) if headers else None
+        return encode_arguments(headers, find_small_limit(settings)) if headers else None
     except InvalidPayload as error:
         raise InvalidPayload(error.path.replace("arguments", place, 1), error.hint) from None
 
