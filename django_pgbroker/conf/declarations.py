@@ -190,12 +190,6 @@ class Settings:
         "The waiting time that counts as one priority point. 0 ignores priorities. Applied when a queue is created.",
         0, MAX_AGEING_SECONDS,
     )  # fmt: skip
-    enqueue_savepoints: bool = _setting(
-        True,
-        "Whether each enqueue in a transaction uses a savepoint, so that you can still commit after a database error. "
-        "Over 64 savepoints in one transaction slow down other sessions. If `False`, plain enqueues use none, and a "
-        "database error rolls back your `atomic()` block, as with `save()`.",
-    )
     payload_limit_bytes: int = _setting(
         DEFAULT_LIMIT_BYTES,
         "The maximum size, as UTF-8 JSON, of a job's arguments or a signal's payload in the database.",

@@ -41,7 +41,7 @@ def read_settings(given: Any, databases: Iterable[str]) -> Settings:
     known = {each.name.upper(): each for each in fields(Settings)}
     for key in given:
         if key not in known:
-            raise ConfigurationError(f"Unknown key {key!r} in PGBROKER. {suggest(str(key), known)}".rstrip())
+            raise ConfigurationError(f"Unknown key {key!r} in PGBROKER. {suggest(str(key), known) or 'Remove it.'}")
     checked = {known[key].name: _check_value(key, known[key], plain(value)) for key, value in given.items()}
     ageing = checked.get("ageing_seconds", Settings.ageing_seconds)
     if "QUEUES" in given:

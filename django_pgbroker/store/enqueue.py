@@ -14,21 +14,17 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _encoder = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), default=datetime.isoformat)
 
 
-def insert_jobs(gateway: CallerGateway | Gateway, jobs: Sequence[NewJob], *, guarded: bool = True) -> list[int]:
+def insert_jobs(gateway: CallerGateway | Gateway, jobs: Sequence[NewJob]) -> list[int]:
     """Insert jobs with one statement and return their IDs, which ascend in the order given.
 
     If any queue, job type or tenant does not exist, nothing is inserted and the list is empty.
-
-    Args:
-        guarded: use a savepoint, so that an error leaves the caller's transaction usable.
     """
-    fetch = gateway.fetch_guarded if guarded else gateway.fetch
     if len(jobs) == 1:
         [job] = jobs
         params: Params = {"spec": write_spec(job.spec), "arguments": job.arguments, "headers": job.headers}
-        [(job_id,)] = fetch("insert_job", params)
+        [(job_id,)] = gateway.fetch_guarded("insert_job", params)
         return [] if job_id is None else [job_id]
-    [(ids,)] = fetch("insert_jobs", _batch_params(jobs))
+    [(ids,)] = gateway.fetch_guarded("insert_jobs", _batch_params(jobs))
     return list(ids)
 
 

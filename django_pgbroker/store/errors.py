@@ -23,7 +23,7 @@ _ABORTED = "25P02"
 
 
 class BrokerDatabaseError(PgbrokerError, DatabaseError):
-    """A query failed. Other writes in your transaction are not affected, unless `ENQUEUE_SAVEPOINTS` is off.
+    """A query failed. You can still commit your transaction, unless it has made over 16 calls that enqueue.
 
     Attributes:
         sqlstate (str | None): PostgreSQL's error code, or `None` if the server did not respond.

@@ -28,6 +28,7 @@ type Row = tuple[Any, ...]
 
 _SAVEPOINT = "pgbroker_guard"
 _READ_COMMITTED = "set local transaction_isolation = 'read committed'"
+_FAIL = "do $$ begin raise 'A django_pgbroker call failed halfway. Roll back the transaction.'; end $$"
 
 #: Statements that return many numbers, which are cheaper to send and to read in binary format.
 _BINARY_RESULTS = frozenset(
@@ -47,6 +48,9 @@ _BINARY_RESULTS = frozenset(
 SINGLE_INSERTS = ("insert_job", "insert_keyed_job", "insert_tagged_job")
 
 _default_lock_timeout: ContextVar[int | None] = ContextVar("pgbroker_lock_timeout", default=None)
+
+#: The connection on which statements get no savepoints, because an error undoes the whole call or the transaction.
+_unguarded: ContextVar[BaseDatabaseWrapper | None] = ContextVar("pgbroker_unguarded", default=None)
 
 
 class ReusedCursor:
@@ -215,6 +219,17 @@ class CallerGateway:
             connection.ensure_connection()
         return not connection.autocommit or connection.connection.pgconn.transaction_status != TransactionStatus.IDLE
 
+    @property
+    def uses_savepoints(self) -> bool:
+        """False for all gateways on this connection inside ``without_savepoints()`` and ``in_one_savepoint()``."""
+        return _unguarded.get() is not self.connection
+
+    def read_transaction_start(self) -> object:
+        """Return when the open transaction began. The query is hidden from wrappers and from Django's query log."""
+        self.connection.ensure_connection()
+        with self.connection.wrap_database_errors:
+            return self.connection.connection.execute("select now()::text", prepare=False).fetchone()
+
     def fetch(self, name: str, params: Params | None = None) -> list[Row]:
         """Run a statement and return its rows."""
         with self._open_cursor(name) as cursor, self._without_jit(name):
@@ -256,7 +271,7 @@ class CallerGateway:
         can't combine statements, as with server-side binding, in a pipeline or under another package's wrapper.
         """
         connection = self.connection
-        if not self.is_in_transaction:
+        if not (self.is_in_transaction and self.uses_savepoints):
             return self.fetch(name, params)
         connection.ensure_connection()
         raw = connection.connection
@@ -325,6 +340,9 @@ class CallerGateway:
             read_committed: Override the project's isolation level, unless the transaction is the caller's. A lock
                 timeout implies this, because the statement after a lock wait must see what the lock's holder committed.
         """
+        if not self.uses_savepoints:
+            yield
+            return
         connection = self.connection
         if lock_timeout_milliseconds is None:
             lock_timeout_milliseconds = _default_lock_timeout.get()
@@ -347,6 +365,40 @@ class CallerGateway:
                 self._roll_back_to_savepoint()
                 raise
             cursor.execute(f"release savepoint {_SAVEPOINT}")
+
+    @contextmanager
+    def in_one_savepoint(self, *, read_committed: bool = False) -> Iterator[None]:
+        """Like ``all_or_nothing()``, for a block that any error ends. Its parts get no savepoints of their own."""
+        with self.all_or_nothing(read_committed=read_committed), _setting_unguarded(self.connection):
+            yield
+
+    @contextmanager
+    def without_savepoints(self, refusals: tuple[type[Exception], ...] = ()) -> Iterator[None]:
+        """Run the block directly in the caller's transaction, which can't commit after an error, as with ``save()``.
+
+        Args:
+            refusals: The errors that the block raises before it stores anything. They leave the transaction usable,
+                unless a database error has caused them.
+        """
+        token = _unguarded.set(self.connection)
+        try:
+            yield
+        except BaseException as error:
+            if not isinstance(error, refusals) or isinstance(error.__cause__, DatabaseError):
+                self._fail_transaction()
+            raise
+        finally:
+            _unguarded.reset(token)
+
+    def _fail_transaction(self) -> None:
+        connection = self.connection
+        if connection.in_atomic_block:
+            # Otherwise atomic() would commit, or appear to, and run its callbacks.
+            transaction.set_rollback(True, self.alias)
+        elif connection.connection and connection.connection.pgconn.transaction_status == TransactionStatus.INTRANS:
+            # Django's commit() ignores that flag, so only the server can refuse it.
+            with suppress(psycopg.Error):
+                connection.connection.execute(_FAIL, prepare=False)
 
     @contextmanager
     def limiting_lock_waits(self, milliseconds: int) -> Iterator[None]:
@@ -399,6 +451,20 @@ class CallerGateway:
             # The transaction is beyond repair, so Django must not commit it.
             if self.connection.in_atomic_block:
                 transaction.set_rollback(True, self.alias)
+
+
+def with_savepoints() -> AbstractContextManager[None]:
+    """Restore savepoints for the project's code, if it runs in the middle of a call and may continue after an error."""
+    return _setting_unguarded(None)
+
+
+@contextmanager
+def _setting_unguarded(connection: BaseDatabaseWrapper | None) -> Iterator[None]:
+    token = _unguarded.set(connection)
+    try:
+        yield
+    finally:
+        _unguarded.reset(token)
 
 
 def read_results(connection: psycopg.Connection[Any]) -> list[PGresult]:

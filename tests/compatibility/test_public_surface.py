@@ -21,7 +21,13 @@ pytestmark = pytest.mark.slow
 SNAPSHOTS = Path(__file__).with_name("public_surface")
 
 #: Removed on purpose. The upgrade page has the step for each.
-REMOVED = ("ConnectionHygieneMiddleware", "django_pgbroker.I001", "definition.catch_up_window")
+REMOVED = (
+    "ConnectionHygieneMiddleware",
+    "django_pgbroker.I001",
+    "definition.catch_up_window",
+    "ENQUEUE_SAVEPOINTS",
+    "enqueue.many_savepoints",
+)
 
 
 def read_surface(shop, billing, harness):

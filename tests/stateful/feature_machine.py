@@ -15,9 +15,7 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from itertools import count
 
-from django.conf import settings
 from django.db import transaction
-from django.test import override_settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
@@ -27,8 +25,10 @@ from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.maintenance.limits import JobKeyPruner
 from django_pgbroker.models import ArchivedJob, Job, JobKey
 from django_pgbroker.operations.setup.installation import prepare_database
+from django_pgbroker.runtime.db.savepoints import CALLS_WITH_SAVEPOINTS, is_late_call
 from django_pgbroker.runtime.names import declare_names
 from django_pgbroker.runtime.payloads import load_arguments
+from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.leases import reclaim_jobs
 from django_pgbroker.testing.maintenance import promote_due_jobs, run_maintenance
 from django_pgbroker.testing.worker import InlineWorker
@@ -130,14 +130,15 @@ class FeatureHistories(RuleBasedStateMachine):
     # ------------------------------------------------------------------------------------------------ producers
 
     def use_transactions(self, savepoints):
-        """Enqueue in transactions with this value of ENQUEUE_SAVEPOINTS, or with ``None``, outside them."""
+        """Enqueue early in a transaction, or so late that there are no savepoints. ``None`` uses no transaction."""
         self.savepoints = savepoints
 
     def enqueue(self, calls, *, inherits_tenant=False):
         if self.savepoints is None:
             return self._enqueue(calls, inherits_tenant)
-        options = {**settings.PGBROKER, "ENQUEUE_SAVEPOINTS": self.savepoints}
-        with override_settings(PGBROKER=options), transaction.atomic():
+        with transaction.atomic():
+            for _ in range(0 if self.savepoints else CALLS_WITH_SAVEPOINTS):
+                is_late_call(CallerGateway())
             self._enqueue(calls, inherits_tenant)
             assert not transaction.get_rollback(), "a refusal spoiled the transaction"
         return None

@@ -285,28 +285,45 @@ def _store_edge(
     return stored._replace(wanted=wanted)
 
 
+def check_names(gateway: CallerGateway, jobs: Sequence[NewJob]) -> None:
+    """Raise ``NameTaken`` if a name or key is in use. Without a savepoint, the constraints must not find that out."""
+    for is_key in (False, True):
+        if refusal := _find_taken_name(gateway, jobs, is_key=is_key):
+            raise refusal
+
+
 def explain_taken_name(gateway: CallerGateway, constraint: str | None, jobs: Sequence[NewJob]) -> PgbrokerError | None:
     """Return the error for a violated constraint on names or keys, or ``None`` for any other constraint."""
     if constraint not in ("job_name_member", "job_name_key"):
         return None
     is_key = constraint == "job_name_key"
+    # Without a savepoint, the transaction accepts no more queries.
+    if gateway.uses_savepoints and (refusal := _find_taken_name(gateway, jobs, is_key=is_key)):
+        return refusal
+    if len(named := _list_names(jobs, is_key=is_key)) == 1:
+        return _name_taken(*named[0], "another job")
+    return EnqueueConflict("A concurrent transaction has taken a name or key. Roll back and retry the transaction.")
+
+
+def _list_names(jobs: Sequence[NewJob], *, is_key: bool) -> list[tuple[NewJob, Target]]:
+    kind = TargetKind.KEY if is_key else TargetKind.MEMBER
+    names = ((job, job.links.key if is_key else job.links.name) for job in jobs if job.links)
+    return [(job, Target(kind, name=name)) for job, name in names if name is not None]
+
+
+def _find_taken_name(gateway: CallerGateway, jobs: Sequence[NewJob], *, is_key: bool) -> NameTaken | None:
     scopes: dict[tuple[str, int | None], dict[Target, NewJob]] = {}
-    for job in jobs:
-        links = job.links or NO_LINKS
-        target = Target(TargetKind.KEY, name=links.key) if is_key else Target(TargetKind.MEMBER, name=links.name)
-        if target.name is not None:
-            named = scopes.setdefault((job.spec.tenant, None if is_key else links.group_id), {})
-            if target in named:
-                return _name_taken(job, target, "an earlier job in the same call")
-            named[target] = job
+    for job, target in _list_names(jobs, is_key=is_key):
+        named = scopes.setdefault((job.spec.tenant, None if is_key else (job.links or NO_LINKS).group_id), {})
+        if target in named:
+            return _name_taken(job, target, "an earlier job in the same call")
+        named[target] = job
     for (tenant, group_id), named in scopes.items():
         found = find_named_parents(gateway, tenant, group_id, list(named))
         for target, job in named.items():
             if target in found:
                 return _name_taken(job, target, f"job {found[target].id}")
-            if len(scopes) == len(named) == 1:
-                return _name_taken(job, target, "another job")
-    return EnqueueConflict("A concurrent transaction has taken a name or key. Roll back and retry the transaction.")
+    return None
 
 
 def _name_taken(job: NewJob, target: Target, owner: str) -> NameTaken:

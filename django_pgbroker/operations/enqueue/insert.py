@@ -1,13 +1,13 @@
 """Insert new jobs in batches, with their dependencies and run group membership."""
 
 from collections.abc import Callable, Iterator, Sequence
-from functools import partial
+from itertools import islice
 
 from django.db import IntegrityError
 
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target, TargetKind
-from django_pgbroker.operations.enqueue.dependencies import check_links, explain_taken_name, scope_of
+from django_pgbroker.operations.enqueue.dependencies import check_links, check_names, explain_taken_name, scope_of
 from django_pgbroker.runtime.names import create_missing_names
 from django_pgbroker.store.enqueue import insert_chain, insert_jobs
 from django_pgbroker.store.errors import (
@@ -29,9 +29,11 @@ def insert_new_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> list[int]
         return _insert(insert_jobs, gateway, jobs)
     if len(batches) == 1 and all(job.links in (None, NO_LINKS) for job in jobs):
         return _insert(insert_chain, gateway, check_links(gateway, jobs).jobs)
+    if not gateway.uses_savepoints:
+        check_names(gateway, jobs)
     ids: list[int] = []
     try:
-        with gateway.all_or_nothing():
+        with gateway.in_one_savepoint():
             for batch in batches:
                 if batch[0].follows is not None:
                     batch[0] = _depend_on(batch[0], ids[-1])
@@ -42,6 +44,11 @@ def insert_new_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> list[int]
             raise
         raise refusal from error
     return ids
+
+
+def may_be_refused_halfway(jobs: Sequence[NewJob]) -> bool:
+    """Return whether the dependencies of some jobs can only be checked after others are inserted."""
+    return len(jobs) > 1 and any(scope_of(job) for batch in islice(_split(jobs), 1, None) for job in batch)
 
 
 def _split(jobs: Sequence[NewJob]) -> Iterator[list[NewJob]]:
@@ -84,7 +91,7 @@ def _depend_on(job: NewJob, previous_id: int) -> NewJob:
 
 def _store_batch(gateway: CallerGateway, batch: Sequence[NewJob]) -> list[int]:
     jobs, edges, failed = check_links(gateway, batch)
-    ids = _insert(partial(insert_jobs, guarded=False), gateway, jobs)
+    ids = _insert(insert_jobs, gateway, jobs)
     for position, job in enumerate(jobs):
         if job.follows is not None:
             edges[position].append(StoredEdge(job_id=ids[position - 1], on_failure=job.follows))

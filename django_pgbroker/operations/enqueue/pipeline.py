@@ -1,7 +1,7 @@
 """Store prepared jobs in the caller's transaction, then notify workers. ``store_jobs()`` lists the steps."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from functools import partial
 
@@ -9,18 +9,25 @@ from django.core.exceptions import SynchronousOnlyOperation
 from django.db import DatabaseError, IntegrityError, InterfaceError, InternalError, OperationalError, transaction
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.errors import (
+    DependencyRefused,
+    DuplicateJob,
+    IdempotencyKeyReused,
+    QueueFull,
+    QuotaExceeded,
+)
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.operations.databases import open_table_gateway
 from django_pgbroker.operations.enqueue.backpressure import check_moved_jobs, check_quotas, list_demands, record_usage
 from django_pgbroker.operations.enqueue.deduplicate import Deduplicator, Stored, accept_duplicate
-from django_pgbroker.operations.enqueue.insert import insert_new_jobs
+from django_pgbroker.operations.enqueue.insert import insert_new_jobs, may_be_refused_halfway
 from django_pgbroker.operations.enqueue.notifying import NotifyingGateway
 from django_pgbroker.operations.enqueue.offload import replace_oversize, write_files
 from django_pgbroker.operations.enqueue.routing import route
-from django_pgbroker.operations.enqueue.savepoints import UnguardedGateway, count_savepoint
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.db.notifier import notify_on_commit, record_job_id
+from django_pgbroker.runtime.db.savepoints import is_late_call
 from django_pgbroker.runtime.names import create_missing_names
 from django_pgbroker.runtime.tracing import find_tracer
 from django_pgbroker.signals import job_enqueued
@@ -30,12 +37,15 @@ from django_pgbroker.store.errors import (
     is_transient,
     wrap_database_error,
 )
-from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.gateway import CallerGateway, with_savepoints
 from django_pgbroker.store.limits.deduplication import insert_keyed_job, insert_keys, may_be_held
 from django_pgbroker.store.tags import insert_tags, tag_existing_jobs
 from django_pgbroker.tenancy import Scope, require_tenant, unless_active
 
 _NO_CONTEXT = nullcontext()
+
+#: ``store_jobs()`` raises these before it stores a job. That includes warnings that the project has turned into errors.
+_REFUSALS = (DuplicateJob, IdempotencyKeyReused, QueueFull, QuotaExceeded, DependencyRefused, Warning)
 
 _store_inline: Callable[[Sequence[NewJob]], Stored] = lazy_function("django_pgbroker.inline.gateway.store_jobs")
 
@@ -46,8 +56,7 @@ def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
     """Store all jobs that are not duplicates, or none.
 
     A plain enqueue only needs step 5, which is one statement. Every other step is skipped unless a job or a setting
-    asks for it. An error leaves the caller's transaction usable, except for a database error in an
-    ``UnguardedGateway``.
+    asks for it. An error leaves the caller's transaction usable, if the gateway uses savepoints.
     """
     settings = get_settings()
     has_keys, has_tags = any(job.keys for job in jobs), any(job.tags for job in jobs)
@@ -62,7 +71,7 @@ def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
         return stored
 
     writes_other_rows = has_keys or has_tags or bool(files) or any(demand.period for demand in demands)
-    with _keep_together(gateway, jobs, has_files=bool(files)) if writes_other_rows else _NO_CONTEXT:
+    with gateway.in_one_savepoint(read_committed=True) if writes_other_rows else _NO_CONTEXT:
         # 3. Lock the idempotency, unique and debounce keys, and find the duplicates.
         deduplicator = Deduplicator(gateway, jobs) if has_keys else None
         new = deduplicator.new if deduplicator else jobs
@@ -90,13 +99,6 @@ def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
     return stored
 
 
-def _keep_together(gateway: CallerGateway, jobs: Sequence[NewJob], *, has_files: bool) -> AbstractContextManager[None]:
-    """A key, a dependency or a storage can refuse jobs after the first write, so those always need a savepoint."""
-    if isinstance(gateway, UnguardedGateway) and not has_files and not any(job.keys or job.links for job in jobs):
-        return gateway.all_or_rollback()
-    return gateway.all_or_nothing(read_committed=True)
-
-
 def run_pipeline(jobs: Sequence[NewJob], *, is_project_call: bool = False) -> Stored:
     """Store all jobs or none in the database of the first, inside a trace span if tracing is on."""
     if not jobs:
@@ -109,7 +111,7 @@ def run_pipeline(jobs: Sequence[NewJob], *, is_project_call: bool = False) -> St
 def store_as_tenants(jobs: Sequence[NewJob], *, is_project_call: bool = False) -> Stored:
     """Call ``store_jobs()`` with the jobs' tenants active, then ``notify()``. The jobs keep their trace context.
 
-    ``ENQUEUE_SAVEPOINTS`` only applies with ``is_project_call``, because our own callers can continue after an error.
+    Only with ``is_project_call`` are savepoints limited, because our own callers can continue after an error.
     """
     settings = get_settings()
     tenants = tuple(sorted({job.spec.tenant for job in jobs})) if settings.tenancy else ()
@@ -117,22 +119,20 @@ def store_as_tenants(jobs: Sequence[NewJob], *, is_project_call: bool = False) -
     with unless_active(Scope(tenants)) if tenants else _NO_CONTEXT:
         for name in tenants:
             require_tenant(name)
-        gateway = None
         try:
             if settings.inline:
                 return _store_inline(jobs)
             gateway = open_table_gateway(jobs[0].using)
             if settings.has_several_databases:
                 jobs = [route(job, gateway.alias) for job in jobs]
-            is_unguarded = is_project_call and not settings.enqueue_savepoints and gateway.is_in_transaction
-            gateway = (UnguardedGateway if is_unguarded else NotifyingGateway)(gateway, jobs[0].spec.queue)
-            stored = store_jobs(gateway, jobs)
+            gateway = NotifyingGateway(gateway, jobs[0].spec.queue)
+            is_unguarded = is_project_call and is_late_call(gateway) and not may_be_refused_halfway(jobs)
+            with gateway.without_savepoints(_REFUSALS) if is_unguarded else _NO_CONTEXT:
+                stored = store_jobs(gateway, jobs)
         except SynchronousOnlyOperation as error:
             name = "aenqueue" if jobs[0].item is None else "aenqueue_many"
             raise SynchronousOnlyOperation(f"{error} In async code, use 'await {name}(...)'.") from error
         except (DatabaseError, InterfaceError) as error:
-            if isinstance(gateway, UnguardedGateway):
-                gateway.mark_for_rollback()
             if isinstance(error, BrokerDatabaseError):
                 raise
             subject = f"a job of type {jobs[0].spec.job_type!r}" if len(jobs) == 1 else f"{len(jobs):,} jobs"
@@ -143,8 +143,6 @@ def store_as_tenants(jobs: Sequence[NewJob], *, is_project_call: bool = False) -
             new = [position for position in range(len(jobs)) if position not in stored.duplicates]
             jobs, ids = [jobs[position] for position in new], [ids[position] for position in new]
         notify(gateway, jobs, ids, stored.changed_queues, gateway.notified)
-    if is_project_call and (ids or stored.changed_queues):
-        count_savepoint(gateway)
     return stored
 
 
@@ -169,7 +167,7 @@ def send_job_enqueued(alias: str, jobs: Sequence[NewJob], ids: Sequence[int]) ->
     if not job_enqueued.receivers:
         return
     for (spec, *_), job_id in zip(jobs, ids, strict=True):
-        with ExitStack() as stack:
+        with with_savepoints(), ExitStack() as stack:
             if alias == _committing_with_receivers.get():
                 stack.enter_context(suppress(InternalError))  # After a failed query, atomic() rolls back and raises it.
                 stack.enter_context(transaction.atomic(alias))
@@ -209,7 +207,7 @@ def _try_shortcut(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored | No
         return _try_without_keys(gateway, job)
     if not job.tags:
         return _try_one_statement(gateway, job)
-    with gateway.all_or_nothing(read_committed=True):
+    with gateway.in_one_savepoint(read_committed=True):
         if stored := _try_one_statement(gateway, job):
             _store_tags(gateway, [job], stored)
     return stored
@@ -226,10 +224,10 @@ def _try_new_keys(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored | No
     """Store jobs whose keys have no rows yet. The general path writes each key twice: to lock it and to take it."""
     keys = [key for job in jobs for key in job.keys]
     ids = {key.id for key in keys}
-    if not keys or len(ids) < len(keys):
+    if not keys or len(ids) < len(keys) or not gateway.uses_savepoints:
         return None
     # If another transaction creates one of the keys in the meantime, the jobs are rolled back.
-    with suppress(IntegrityError), gateway.all_or_nothing(read_committed=True):
+    with suppress(IntegrityError), gateway.in_one_savepoint(read_committed=True):
         if may_be_held(gateway, ids | {each for key in keys if key.request is None for each in key.former}):
             return None
         stored = Stored(insert_new_jobs(gateway, jobs))

@@ -1,6 +1,7 @@
 """``chain()``, ``group()`` and ``chord()``, which build workflows and store them as jobs with dependencies."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import Any, Never
@@ -18,11 +19,14 @@ from django_pgbroker.operations.enqueue.api import enqueue_jobs
 from django_pgbroker.operations.enqueue.pipeline import committing_with_receivers
 from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_options
 from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
-from django_pgbroker.operations.enqueue.savepoints import count_savepoint
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.signatures import Chainable, Signature, reject_deduplication, show_step
+from django_pgbroker.operations.workflows.advance_check import is_sure_to_be_accepted
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.operations.workflows.run_groups import fill_group, read_callbacks, read_group
+from django_pgbroker.runtime.db.savepoints import is_late_call
+from django_pgbroker.store.errors import wrapping_database_errors
+from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.tenancy import choose_tenant
 
 type Step = Signature | Chain | Group | Chord
@@ -300,11 +304,32 @@ def _store_all(step: Step, using: str | None) -> Tail:
     # Consecutive signatures are enqueued by one call, which is atomic by itself.
     is_one_call = isinstance(step, Chain) and all(isinstance(each, Signature) for each in step.steps)
     gateway = open_caller_gateway(alias)
-    with committing_with_receivers(gateway) if is_one_call else gateway.all_or_nothing():
-        tail = _WorkflowWriter(alias).store(step)
-    if not get_settings().inline:
-        count_savepoint(gateway)
-    return tail
+    with committing_with_receivers(gateway) if is_one_call else _keep_together(gateway, step):
+        return _WorkflowWriter(alias).store(step)
+
+
+def _keep_together(gateway: CallerGateway, step: Step) -> AbstractContextManager[None]:
+    """Late in a long transaction, use a savepoint only if a step could be refused after others are stored."""
+    with wrapping_database_errors("enqueue a workflow"):
+        if is_late_call(gateway):
+            parts = list(_list_parts(step))
+            groups = [each for each in parts if isinstance(each, Group)]
+            signatures = [each for each in parts if isinstance(each, Signature)]
+            names = [each.name for each in groups if each.name is not None]
+            has_owner = any(_tenant_of(each) for each in groups)
+            if not has_owner and is_sure_to_be_accepted(gateway, signatures, names):
+                return gateway.without_savepoints()
+    return gateway.in_one_savepoint()
+
+
+def _list_parts(step: Step) -> Iterator[Step]:
+    """Yield a step, its callbacks and all steps inside it."""
+    yield step
+    if isinstance(step, Group):
+        yield from filter(None, _pick_options(dict(step.options), _CALLBACKS).values())
+    if not isinstance(step, Signature):
+        for part in (step.header, step.body) if isinstance(step, Chord) else step.steps:
+            yield from _list_parts(part)
 
 
 @dataclass(frozen=True)
@@ -354,7 +379,7 @@ class _WorkflowWriter:
                 for step in part[1:]:
                     job = self._prepare(step, (), within)
                     jobs.append(job._replace(links=job.links or NO_LINKS, follows=read_failure_policy(on_failure)))
-                tail = enqueue_jobs(jobs)[-1]
+                tail = enqueue_jobs(jobs, is_project_call=True)[-1]
             else:
                 tail = self.store(part, after, within)
             # An empty group completes immediately, so the next step must also wait for the step before it.

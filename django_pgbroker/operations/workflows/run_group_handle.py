@@ -25,6 +25,7 @@ from django_pgbroker.operations.enqueue.prepare import NO_ARGUMENTS
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.signatures import Signature, show_step
 from django_pgbroker.registry import JobType, registry
+from django_pgbroker.runtime.db.savepoints import limiting_savepoints
 from django_pgbroker.store.errors import wrapping_database_errors
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.queries import count_group_members, find_parent_results, find_run_groups
@@ -185,7 +186,7 @@ class RunGroupHandle:
         with wrapping_database_errors(f"seal run group {self.name!r}"):
             if not self._require_visible(gateway).is_in_transaction:
                 begin_seal(gateway, [self._row_id])
-            with gateway.all_or_nothing(SEAL_TIMEOUT_MILLISECONDS):
+            with limiting_savepoints(gateway, GroupNotFound), gateway.all_or_nothing(SEAL_TIMEOUT_MILLISECONDS):
                 is_sealed = bool(seal_run_groups(gateway, [self._row_id]))
                 if not is_sealed and find_run_group(gateway, group_id=self._row_id) is None:
                     raise self._describe_missing()

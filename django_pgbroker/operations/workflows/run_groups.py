@@ -30,7 +30,9 @@ from django_pgbroker.operations.enqueue.api import enqueue_jobs
 from django_pgbroker.operations.enqueue.prepare import NO_ARGUMENTS, prepare_job
 from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
 from django_pgbroker.operations.signatures import Signature, reject_deduplication, show_step
+from django_pgbroker.operations.workflows.advance_check import is_sure_to_be_accepted
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
+from django_pgbroker.runtime.db.savepoints import is_late_call
 from django_pgbroker.runtime.names import insert_for_tenant
 from django_pgbroker.runtime.running_job import resolve_created_by
 from django_pgbroker.store.errors import (
@@ -152,7 +154,13 @@ def open_group(
     )
     callbacks = read_callbacks(on_completed, on_failed, on_ended)
     gateway = _open(using, parent, spec.tenant)
-    with gateway.all_or_nothing():
+    with wrapping_database_errors(f"store run group {spec.name!r}"):
+        is_unguarded = (
+            is_late_call(gateway)
+            and (parent, spec.tenant) == (None, choose_tenant(None))
+            and is_sure_to_be_accepted(gateway, [*callbacks.values()], [spec.name])
+        )
+    with gateway.without_savepoints() if is_unguarded else gateway.in_one_savepoint():
         return _create(gateway, spec, callbacks)
 
 

@@ -13,6 +13,7 @@
   child processes. ``job_sessions`` resets them between jobs, and ``setting_changes`` lets async jobs share one.
 - ``local_settings`` sends settings with each query. ``tenant_cursors`` uses that for the tenant, and ``session_limits``
   for a job's timeouts if ``shared_sessions`` finds a pooler.
+- ``savepoints`` limits the savepoints that enqueueing uses in one transaction.
 - ``second_connections`` borrows another one, for a write that must commit outside the caller's transaction.
 
 ``network_timeouts`` lets both kinds notice a server that has vanished.
