@@ -8,7 +8,6 @@ from typing import Any
 from django.apps import apps
 from django.core import checks
 from django.db import transaction
-from django.utils import timezone
 
 from django_pgbroker.backend.framework import (
     AnyResult,
@@ -191,8 +190,6 @@ def _check_modules() -> Iterator[checks.CheckMessage]:
 
 def _read_options(task: AnyTask, declared: AnyTask) -> JobOptions:
     run_at = task.run_after
-    if run_at is not None and timezone.is_naive(run_at):
-        run_at = timezone.make_aware(run_at, timezone.get_default_timezone())
     # As for jobs, ROUTES overrides the declared queue, and using() overrides ROUTES.
     queue = None if task.queue_name == declared.queue_name else broker_queue(str(task.queue_name))
     if queue is None and run_at is None and task.priority == declared.priority:

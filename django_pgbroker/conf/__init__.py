@@ -5,6 +5,7 @@ from functools import cache
 
 from django.conf import settings as django_settings
 from django.core.signals import setting_changed
+from django.utils import timezone
 
 from django_pgbroker.conf.declarations import (
     MAX_ATOMIC_SECONDS,
@@ -19,6 +20,7 @@ from django_pgbroker.conf.declarations import (
 )
 from django_pgbroker.conf.validation import read_settings
 from django_pgbroker.domain.schedules.time_zones import DefaultZone
+from django_pgbroker.domain.validation import ProjectTime
 
 __all__ = [
     "MAX_ATOMIC_SECONDS",
@@ -66,3 +68,5 @@ def _forget_settings(*, setting: str, **_: object) -> None:
 
 setting_changed.connect(_forget_settings)
 DefaultZone.read_setting = lambda: django_settings.TIME_ZONE
+ProjectTime.find_naive_zone = lambda: None if django_settings.USE_TZ else timezone.get_default_timezone()
+ProjectTime.read_now = lambda: timezone.now()  # noqa: PLW0108 - a test can replace the function

@@ -1,11 +1,11 @@
 """Exceptions that a handler raises to retry, snooze, cancel or discard its own job."""
 
 import math
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from typing import TypeGuard
 
 from django_pgbroker.domain.errors import show_value
-from django_pgbroker.domain.validation import plain
+from django_pgbroker.domain.validation import ProjectTime, plain
 
 _MIN_SNOOZE_SECONDS = 1
 
@@ -57,7 +57,7 @@ class Snooze(Directive):
     Args:
         seconds: The delay, in seconds or as a `timedelta`. At least 1 second.
         reason: A note for the job's history.
-        until: An aware datetime to use instead of `seconds`. A time in the past means a delay of 1 second.
+        until: A datetime to use instead of `seconds`. A time in the past means a delay of 1 second.
 
     Raises:
         ValueError: The delay is invalid, or both `seconds` and `until` are given.
@@ -129,6 +129,6 @@ def _is_valid_delay(value: object, min_seconds: float) -> TypeGuard[float | time
 
 
 def _read_until(until: object) -> float:
-    if not isinstance(until, datetime) or until.utcoffset() is None:
+    if not isinstance(until, datetime) or ProjectTime.localize(until).utcoffset() is None:
         raise ValueError(f"Snooze(until=...) must be an aware datetime, got {show_value(until)}.")
-    return max((until - datetime.now(UTC)).total_seconds(), _MIN_SNOOZE_SECONDS)
+    return max((ProjectTime.localize(until) - ProjectTime.now()).total_seconds(), _MIN_SNOOZE_SECONDS)

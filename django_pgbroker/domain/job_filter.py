@@ -38,10 +38,10 @@ class JobFilter:
         error_class: The name of the exception class, with or without its module.
         error: Text that the error message contains, case-insensitive, up to 200 characters.
         fingerprint: An error group's fingerprint, as 16 hexadecimal digits or an integer. Matches only dead letters.
-        created_after: Only jobs enqueued at or after this aware datetime.
-        created_before: Only jobs enqueued before this aware datetime.
-        finished_after: Only jobs finished at or after this aware datetime.
-        finished_before: Only jobs finished before this aware datetime.
+        created_after: Only jobs enqueued at or after this datetime.
+        created_before: Only jobs enqueued before this datetime.
+        finished_after: Only jobs finished at or after this datetime.
+        finished_before: Only jobs finished before this datetime.
 
     Raises:
         InvalidOption: A value is invalid, or the conditions contradict each other.

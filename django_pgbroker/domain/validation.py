@@ -5,7 +5,8 @@ invalid one, with ``name`` in the message.
 """
 
 import re
-from datetime import UTC, datetime, timedelta
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta, tzinfo
 from enum import StrEnum
 from typing import Any, NamedTuple
 
@@ -74,10 +75,29 @@ def read_duration(name: str, value: Any) -> float:
     return float(seconds)
 
 
+class ProjectTime:
+    """Django's view of time. A higher layer replaces the two functions, because this one cannot import Django."""
+
+    #: Returns the zone of naive datetimes, or ``None`` if the project uses aware ones.
+    find_naive_zone: Callable[[], tzinfo | None] = lambda: None
+    read_now: Callable[[], datetime] = lambda: datetime.now(UTC)
+
+    @classmethod
+    def localize(cls, value: datetime) -> datetime:
+        """With ``USE_TZ = False``, a naive datetime is in ``TIME_ZONE``. Otherwise it stays naive, and is invalid."""
+        return value.replace(tzinfo=cls.find_naive_zone()) if value.utcoffset() is None else value
+
+    @classmethod
+    def now(cls) -> datetime:
+        """Return ``timezone.now()`` in UTC."""
+        return cls.localize(cls.read_now()).astimezone(UTC)
+
+
 def read_time(name: str, value: Any) -> datetime:
     """Return an aware datetime in UTC. It must be at most 100 years in the future."""
     if not isinstance(value, datetime):
-        raise InvalidOption(f"{name} must be an aware datetime, got {show_value(value)}.")
+        raise InvalidOption(f"{name} must be a datetime, got {show_value(value)}.")
+    value = ProjectTime.localize(value)
     if value.utcoffset() is None:
         raise InvalidOption(
             f"{name} must be an aware datetime, but {value.isoformat()} has no time zone. Use "
@@ -94,7 +114,7 @@ def read_time(name: str, value: Any) -> datetime:
 
 
 def read_time_spec(name: str, value: Any) -> TimeSpec:
-    """Validate a duration from now, an aware datetime or ``None``."""
+    """Validate a duration from now, a datetime or ``None``."""
     if value is None:
         return NOT_GIVEN
     if isinstance(value, datetime):

@@ -39,7 +39,7 @@ def freeze_clock(at: datetime | None = None) -> "FrozenClock":
     Schedules restart from that time, so none is due until you move the clock.
 
     Args:
-        at: An aware datetime. Defaults to the current time.
+        at: A datetime. Defaults to the current time.
 
     Raises:
         ConfigurationError: The database is not a test database.
@@ -75,7 +75,7 @@ class FrozenClock:
         self.move_to(self.now() + timedelta(seconds=seconds))
 
     def move_to(self, at: datetime) -> None:
-        """Move to an aware datetime. Moving backward restarts the schedules."""
+        """Move to a datetime. Moving backward restarts the schedules."""
         at = read_time("at", at)
         is_backward = at < self.now()
         for alias in self._aliases:

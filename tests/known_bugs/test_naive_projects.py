@@ -1,8 +1,7 @@
 """Projects with ``USE_TZ = False``.
 
 In django-celery-beat and django-q, the first comparison of a naive and an aware datetime crashed the scheduler.
-django_pgbroker's datetimes are always aware, whatever the setting. Only times typed in the admin are interpreted in
-Django's time zone.
+django_pgbroker returns aware datetimes, whatever the setting, and reads naive ones in ``TIME_ZONE``.
 """
 
 import re
@@ -12,16 +11,26 @@ from zoneinfo import ZoneInfo
 import pytest
 from django.core.management import call_command
 from django.urls import reverse
+from django.utils import timezone
 
 from django_pgbroker import (
+    Dependency,
+    ErrorFilter,
+    JobFilter,
+    Snooze,
     backfill_schedule,
     create_schedule,
     disable_schedule,
     edit_schedule,
     enable_schedule,
+    once,
+    open_group,
+    pause_queue,
+    postpone_jobs,
+    preview_schedule,
     run_schedule_now,
 )
-from django_pgbroker.models import Execution, Job, Queue, Schedule
+from django_pgbroker.models import Execution, Job, JobDependency, Queue, RunGroup, Schedule
 from tests.admin.test_action_pages import action_url
 from tests.fixtures.schedules import JOB, NOON
 
@@ -65,6 +74,52 @@ def test_job_datetimes_are_aware(naive, declare, run_until_empty):
     fail.enqueue()
     run_until_empty()
     assert abs(Execution.objects.get().finished_at - datetime.now(UTC)) < HOUR
+
+
+def test_naive_datetimes_are_in_the_default_time_zone(naive, declare, broker_database):
+    noop = declare("tests.noop")(lambda: None)
+    local = datetime(2099, 7, 1, 8)
+    at = local.replace(tzinfo=ZoneInfo(NEW_YORK))
+
+    with timezone.override("Asia/Tokyo"):
+        first = noop.using(run_at=local, expires=local + HOUR, deadline=at + 2 * HOUR).enqueue()
+    stored = Job.objects.values_list("available_at", "expires_at", "deadline_at").get()
+    assert stored == (at, at + HOUR, at + 2 * HOUR)
+    postpone_jobs(first.id, run_at=local + HOUR / 2, actor="ada")
+    assert Job.objects.get().available_at == at + HOUR / 2
+
+    noop.using(depends_on=Dependency(first, deadline=local)).enqueue()
+    open_group("naive", seal_by=local)
+    pause_queue("default", until=local, actor="ada")
+    assert [
+        JobDependency.objects.get().deadline_at,
+        RunGroup.objects.get().seal_by,
+        Queue.objects.get(name="default").resume_at,
+        JobFilter(created_after=local).created_after,
+        ErrorFilter(since=local).since,
+        *preview_schedule(once(local, tz="Asia/Tokyo"), now=local - HOUR).upcoming,
+    ] == [at] * 6
+
+
+def test_times_relative_to_timezone_now(naive, declare, broker_database):
+    declare("tests.noop")(lambda: None).using(run_at=timezone.now() + 2 * HOUR).enqueue()
+
+    stored = Job.objects.get()
+    assert abs(stored.available_at - stored.created_at - 2 * HOUR) < HOUR * 1.5
+    assert abs(Snooze(until=timezone.now() + 2 * HOUR).seconds - 7200) < 5400
+
+
+def test_schedules_and_commands_accept_naive_times(naive, schedules, capsys):
+    schedules.set_clock(NOON)
+    noon = timezone.make_naive(NOON)
+    create_schedule("later", {**DEFINITION, "start": noon + HOUR, "end": (noon + 9 * HOUR).isoformat()}, actor="ada")
+    assert Schedule.objects.get().next_run_at == NOON + 1.5 * HOUR
+    create_schedule("naive", DEFINITION, actor="ada")
+    assert backfill_schedule("naive", noon - HOUR, noon, actor="ada").made == (NOON - HOUR / 2,)
+
+    for since, is_listed in [(noon - HOUR, True), (noon + HOUR, False)]:
+        call_command("pgbroker_audit", "--json", "--since", since.isoformat())
+        assert ("ada" in capsys.readouterr().out) is is_listed
 
 
 def test_admin_displays_and_accepts_times(naive, operator, schedules, declare, run_until_empty):

@@ -22,7 +22,7 @@ class ErrorFilter:
         muted: `True` for muted groups, `False` for the others.
         quarantined: `True` for quarantined groups, `False` for the others.
         text: Text that the latest message contains, case-insensitive, up to 200 characters.
-        since: Only groups last seen at or after this aware datetime.
+        since: Only groups last seen at or after this datetime.
 
     Raises:
         InvalidOption: A value is invalid.
@@ -46,7 +46,7 @@ class ErrorFilter:
                 raise InvalidOption(f"{name} must be True, False or None, got {show_value(getattr(self, name))}.")
         read_text("text", self.text)
         if self.since is not None:
-            read_time("since", self.since)
+            object.__setattr__(self, "since", read_time("since", self.since))
 
     def as_job_filter(self) -> JobFilter:
         """Return a `JobFilter` with the same queue, job type and tenant."""

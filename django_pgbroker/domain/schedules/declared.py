@@ -14,7 +14,7 @@ from django_pgbroker.domain.validation import make_fields_plain, plain
 class ScheduleOptions(TypedDict, total=False):
     """The other keyword arguments of ``cron()``, ``every()`` and ``once()``. See docs/reference/options.md.
 
-    Durations are timedeltas or whole seconds, and times are aware datetimes.
+    Durations are timedeltas or whole seconds, and times are datetimes.
     """
 
     arguments: Mapping[str, Any]
@@ -161,7 +161,7 @@ def once(
     """Return a schedule that runs once.
 
     Args:
-        at: When to run, as an aware datetime.
+        at: When to run, as a datetime.
         tz: The time zone used to display the run time.
         name: The schedule's name. Defaults to the name of the job type.
         tenant: The tenant that owns the schedule.

@@ -13,7 +13,7 @@ from django_pgbroker.domain.schedules.cron import DayRule, parse_cron
 from django_pgbroker.domain.schedules.patterns import CronPattern, IntervalPattern, OncePattern, Pattern
 from django_pgbroker.domain.schedules.time_zones import find_zone
 from django_pgbroker.domain.schedules.wall_time import FIRST_YEAR, LAST_YEAR, MissingTime, RepeatedTime
-from django_pgbroker.domain.validation import read_schedule_choice
+from django_pgbroker.domain.validation import ProjectTime, read_schedule_choice
 
 MIN_INTERVAL = timedelta(seconds=1)
 MAX_INTERVAL = timedelta(days=3660)
@@ -210,7 +210,8 @@ def _check_time(name: str, value: object, zone: str) -> datetime | None:
     if value is None:
         return None
     if not isinstance(value, datetime):
-        raise InvalidSchedule(name, f"Expected an aware datetime, got {show_value(value)}.")
+        raise InvalidSchedule(name, f"Expected a datetime, got {show_value(value)}.")
+    value = ProjectTime.localize(value)
     if value.utcoffset() is None:
         # Don't assume the schedule's zone, because a local time can be missing or ambiguous.
         suggestion = value.replace(tzinfo=find_zone(zone)).isoformat()

@@ -90,7 +90,7 @@ class ScheduleSpec:
 def read_schedule(given: Mapping[str, Any]) -> ScheduleSpec:
     """Validate a schedule definition, or raise ``InvalidSchedule``. docs/reference/options.md lists the options.
 
-    Durations are timedeltas or whole seconds. Times are aware datetimes or ISO 8601 strings.
+    Durations are timedeltas or whole seconds. Times are datetimes or ISO 8601 strings.
     """
     if not isinstance(given, Mapping):
         raise InvalidSchedule("definition", f"Expected a dict, got {show_value(given)}.")

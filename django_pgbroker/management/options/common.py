@@ -7,7 +7,14 @@ from datetime import datetime, timedelta
 from django.core.management.base import CommandParser, OutputWrapper
 
 from django_pgbroker.domain.errors import InvalidOption
-from django_pgbroker.domain.validation import MAX_DELAY, MAX_ID, read_fingerprint, remove_result_key, write_fingerprint
+from django_pgbroker.domain.validation import (
+    MAX_DELAY,
+    MAX_ID,
+    ProjectTime,
+    read_fingerprint,
+    remove_result_key,
+    write_fingerprint,
+)
 from django_pgbroker.operations.pages import MAX_ROWS, Page
 from django_pgbroker.operations.queries.lookups import read_clock
 
@@ -34,7 +41,7 @@ def parse_time_or_duration(text: str) -> datetime | timedelta:
     if _DURATION.fullmatch(text.strip()):
         return parse_duration(text)
     try:
-        value = datetime.fromisoformat(text.strip())
+        value = ProjectTime.localize(datetime.fromisoformat(text.strip()))
     except ValueError:
         raise ArgumentTypeError(f"{text!r} is not a valid time or duration. Use {TIME_HELP}.") from None
     if value.utcoffset() is None:

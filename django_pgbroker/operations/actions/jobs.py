@@ -87,7 +87,7 @@ def postpone_jobs(
     Args:
         selection: A job ID, up to 10,000 job IDs, or a `JobFilter`.
         delay: The time from now until the jobs can start, as a timedelta or seconds.
-        run_at: The new earliest start, as an aware datetime in the future.
+        run_at: The new earliest start, as a datetime in the future.
         **kwargs: `actor` (required), `reason`, `source`, `using` and `in_background`. See `cancel_jobs()`.
     """
     if (delay is None) is (run_at is None):

@@ -5,7 +5,6 @@ A change of ageing reorders the existing jobs in batches. The admin leaves that 
 
 import time
 from collections.abc import Callable
-from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 from django_pgbroker.domain import actions
@@ -16,7 +15,7 @@ from django_pgbroker.domain.directives import Snooze
 from django_pgbroker.domain.errors import InvalidOption, UnknownQueue
 from django_pgbroker.domain.names import REORDER_JOB_TYPE, check_queue_name, suggest
 from django_pgbroker.domain.queue_settings import MAX_AGEING_SECONDS
-from django_pgbroker.domain.validation import TimeOrDuration, TimeSpec, plain, read_integer, read_time_spec
+from django_pgbroker.domain.validation import ProjectTime, TimeOrDuration, TimeSpec, plain, read_integer, read_time_spec
 from django_pgbroker.operations.actions.background import run_in_background
 from django_pgbroker.operations.actions.runner import ActionRun, performing
 from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
@@ -125,7 +124,7 @@ def pause_queue(
         queue: The name of the queue.
         actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
         reason: The reason to show with the queue and record in the audit log, up to 200 characters.
-        until: When to resume, as a timedelta or seconds from now, or an aware datetime. The queue resumes within ten
+        until: When to resume, as a timedelta or seconds from now, or a datetime. The queue resumes within ten
             seconds of that time. By default, it stays paused until you resume it.
         source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
         using: The database alias. Defaults to the queue's database.
@@ -248,7 +247,7 @@ def _change(
 
 def _read_end(until: TimeOrDuration | None) -> TimeSpec:
     end = read_time_spec("until", until)
-    if end.seconds == 0 or (end.at is not None and end.at <= datetime.now(UTC)):
+    if end.seconds == 0 or (end.at is not None and end.at <= ProjectTime.now()):
         raise InvalidOption(f"until must be in the future, got {until}. Omit it to pause indefinitely.")
     return end
 

@@ -43,11 +43,11 @@ def enqueue(
         queue: The name of the queue. Overrides the `TENANTS` and `ROUTES` settings.
         priority: An integer from -100 to 100, or a name from `PRIORITY_LEVELS`. Higher runs first.
         delay: How long to wait before the job can start, as a timedelta or seconds.
-        run_at: The earliest start, as an aware datetime. Cannot be combined with `delay`.
-        expires: The latest start, as a timedelta or seconds from now, or an aware datetime. A job that has not started
+        run_at: The earliest start, as a datetime. Cannot be combined with `delay`.
+        expires: The latest start, as a timedelta or seconds from now, or a datetime. A job that has not started
             by then expires.
         timeout: The time limit for each attempt, as a timedelta or whole seconds.
-        deadline: The latest finish, as a timedelta or seconds from now, or an aware datetime.
+        deadline: The latest finish, as a timedelta or seconds from now, or a datetime.
         max_attempts: The maximum number of attempts, from 1 to 1,000.
         retry: One of the built-in retry policies. Functions and custom policies can only be set in `@job`.
         tenant: The tenant that owns the job. Defaults to the active tenant, then `"default"`.

@@ -124,8 +124,8 @@ def backfill_schedule(
 
     Args:
         schedule: The schedule's ID or name. `"#7"` always means the ID 7.
-        first: The start of the range (inclusive), as an aware datetime.
-        last: The end of the range (exclusive), as an aware datetime. Occurrences that the scheduler has yet to create
+        first: The start of the range (inclusive), as a datetime.
+        last: The end of the range (exclusive), as a datetime. Occurrences that the scheduler has yet to create
             are left out.
         actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
         limit: The maximum number of occurrences in the range, up to 1,000.
@@ -136,7 +136,7 @@ def backfill_schedule(
         using: The database alias. Defaults to the schedule's database.
 
     Raises:
-        InvalidOption: A time is naive, or the range is empty, in the future, before 1971 or exceeds a limit.
+        InvalidOption: A time is invalid, or the range is empty, in the future, before 1971 or exceeds a limit.
         ScheduleNotFound: The schedule does not exist.
         InvalidSchedule: The stored definition is no longer valid.
         NotPermitted: The user does not have permission for this action.

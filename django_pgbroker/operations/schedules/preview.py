@@ -12,7 +12,7 @@ from django_pgbroker.domain.schedules.descriptions import describe_policies, des
 from django_pgbroker.domain.schedules.recurrence import MAX_LISTED, Occurrence
 from django_pgbroker.domain.schedules.spec import ScheduleSpec, read_schedule, read_stored
 from django_pgbroker.domain.schedules.wall_time import FIRST_YEAR, LAST_YEAR
-from django_pgbroker.domain.validation import plain
+from django_pgbroker.domain.validation import ProjectTime, plain
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.schedules.changes import read_clock
 from django_pgbroker.operations.schedules.lookup import resolve_schedule
@@ -62,7 +62,7 @@ def preview_schedule(
         schedule: The name or ID of a stored schedule, the result of `cron()`, `every()` or `once()`, or a definition as
             for `create_schedule()`, in which `job` is optional.
         count: The number of occurrences in each direction, from 1 to 1,000.
-        now: The aware datetime to start from. Defaults to the database's current time.
+        now: The datetime to start from. Defaults to the database's current time.
         tenant: The tenant, required if several tenants have a schedule with this name.
         using: The database alias. Defaults to the `DATABASE` setting.
 
@@ -74,6 +74,7 @@ def preview_schedule(
     count = plain(count)
     if type(count) is not int or not 1 <= count <= MAX_LISTED:
         raise InvalidOption(f"count must be an integer between 1 and {MAX_LISTED:,}, got {show_value(count)}.")
+    now = ProjectTime.localize(now) if isinstance(now, datetime) else now
     if now is not None and (not isinstance(now, datetime) or now.utcoffset() is None):
         raise InvalidOption(f"now must be an aware datetime, such as timezone.now(), got {show_value(now)}.")
     if now is not None and not FIRST_YEAR <= now.year < LAST_YEAR - 1:  # Recurrences stop during LAST_YEAR.

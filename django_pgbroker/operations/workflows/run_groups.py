@@ -145,7 +145,7 @@ def open_group(
     Args:
         name: A name that is unique within the tenant. Use it with `find_group()` to get the group elsewhere.
         seal_by: When the group stops accepting members if you have not sealed it, as a timedelta or seconds from now,
-            or an aware datetime. Defaults to one day.
+            or a datetime. Defaults to one day.
         at_deadline: What happens at `seal_by`. `"cancel"` cancels the members that have not started, and `"seal"` only
             seals the group.
     """
