@@ -5,7 +5,7 @@ from collections import OrderedDict, deque
 from collections.abc import Iterator
 from copy import deepcopy
 from dataclasses import dataclass, field
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 
 from django.db import connections
 
@@ -13,11 +13,13 @@ from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import AttemptResult, ErrorRecord
 from django_pgbroker.domain.states import FAILURES, JobState, Outcome
+from django_pgbroker.domain.validation import ProjectTime
 from django_pgbroker.domain.workflows import edge_rules
 from django_pgbroker.domain.workflows.completion import GroupCounters, decide_group, describe_failure
 from django_pgbroker.domain.workflows.dependencies import Edge
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.domain.workflows.parent_results import ParentResult
+from django_pgbroker.runtime.clocks import HeldTime
 from django_pgbroker.runtime.django_internals import atomic_blocks, is_test_case_block
 from django_pgbroker.store.job_queries import Run
 from django_pgbroker.store.workflows.run_groups import GroupSpec
@@ -35,7 +37,9 @@ frozen_times: list[datetime] = []
 
 
 def now() -> datetime:
-    return frozen_times[-1] if frozen_times else datetime.now(UTC)
+    if frozen_times:
+        return frozen_times[-1]
+    return HeldTime.current.at if HeldTime.current else ProjectTime.now()
 
 
 @dataclass

@@ -13,7 +13,7 @@ from django_pgbroker.domain.validation import plain
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.runtime.db.django_connections import has_open_transaction
 from django_pgbroker.runtime.db.interruptions import finish_interrupted_statement
-from django_pgbroker.runtime.django_internals import atomic_blocks, is_test_case_block
+from django_pgbroker.runtime.django_internals import are_tests_running, atomic_blocks, is_test_case_block
 from django_pgbroker.store.gateway import CallerGateway, autocommit
 
 #: Keys of a database's settings, and the connection options that can take their place.
@@ -22,6 +22,7 @@ _ADDRESS_KEYS = {"NAME": "dbname", "HOST": "host", "PORT": "port"}
 _REQUEST_LOCK_TIMEOUT_MILLISECONDS = 3_000
 
 _open_inline_gateway = lazy_function("django_pgbroker.inline.gateway.InlineGateway")
+_follow_project_clock = lazy_function("django_pgbroker.testing.project_clock.follow_project_clock")
 _ignores_inline: ContextVar[bool] = ContextVar("pgbroker_ignores_inline", default=False)
 
 
@@ -68,6 +69,8 @@ def open_table_gateway(alias: str) -> CallerGateway:
             "development without it, set PGBROKER['INLINE'] to True."
         )
     finish_interrupted_statement(connection)
+    if are_tests_running():
+        _follow_project_clock(connection)
     return CallerGateway(alias, connection)
 
 

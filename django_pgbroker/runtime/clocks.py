@@ -1,8 +1,15 @@
-"""Timing helpers: the database's time between queries, a clock that skips suspensions, and reconnection backoff."""
+"""Timing helpers: the database's time between queries and in tests, a clock that skips suspensions, and backoff."""
 
 import random
 import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from datetime import datetime
+from typing import ClassVar
+
+from django_pgbroker.domain.validation import ProjectTime
 
 
 class AwakeClock:
@@ -44,6 +51,36 @@ class DatabaseClock:
         """Return the seconds until a Unix time. The result is negative if the time has passed."""
         now = self.now()
         return None if now is None else epoch_seconds - now
+
+
+@dataclass(frozen=True)
+class HeldTime:
+    """The time at which ``run_jobs()`` keeps the queue's clock, so that a slow machine runs the same jobs.
+
+    Attributes:
+        began: ``timezone.now()`` when the call began.
+    """
+
+    at: datetime
+    began: datetime
+
+    #: It isn't a context variable, because a handler can enqueue from its own threads.
+    current: ClassVar["HeldTime | None"] = None
+
+    @contextmanager
+    def hold(self) -> Iterator[None]:
+        previous = HeldTime.current
+        HeldTime.current = previous or self
+        try:
+            yield
+        finally:
+            HeldTime.current = previous
+
+    @classmethod
+    def adjust_start(cls, start: datetime) -> datetime:
+        """``timezone.now()`` keeps running, and a job that a handler enqueues for that time must be due."""
+        held = cls.current
+        return min(start, held.at) if held and held.began <= start <= ProjectTime.now() else start
 
 
 class BackoffTimer:

@@ -7,7 +7,7 @@ from typing import Self
 
 from asgiref.sync import sync_to_async
 from django.db import connections, transaction
-from django.db.models import TextField
+from django.db.models import F, QuerySet, TextField
 from django.db.models.functions import Cast
 from psycopg import sql
 from psycopg.pq import TransactionStatus
@@ -15,20 +15,20 @@ from psycopg.pq import TransactionStatus
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidOption, InvalidSchedule
 from django_pgbroker.domain.schedules.planning import read_definition
+from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.validation import read_duration, read_time
 from django_pgbroker.lazy import lazy_function
-from django_pgbroker.models import Schedule
+from django_pgbroker.models import Job, Schedule
 from django_pgbroker.operations.queries.lookups import read_clock
 from django_pgbroker.operations.schedules.sync import sync_schedules
 from django_pgbroker.runtime.db.django_connections import transaction_status
 from django_pgbroker.runtime.names import rolling_back_new_names
 from django_pgbroker.testing.database import SharedGateway, require_test_databases
+from django_pgbroker.testing.project_clock import TRY_LOCK, follow_project_clock, frozen_clocks, sent_times
 
 _DEFINITION = sql.SQL(
     "create or replace function pgbroker.clock() returns timestamptz language sql stable parallel safe as {}"
 )
-
-_active: list["FrozenClock"] = []
 
 _make_inline_clock: Callable[..., "FrozenClock"] = lazy_function("django_pgbroker.testing.inline.InlineClock")
 
@@ -36,7 +36,8 @@ _make_inline_clock: Callable[..., "FrozenClock"] = lazy_function("django_pgbroke
 def freeze_clock(at: datetime | None = None) -> "FrozenClock":
     """Return a context manager that stops the broker's clock. Python's clock is not affected.
 
-    Schedules restart from that time, so none is due until you move the clock.
+    Inside the block, the broker ignores `timezone.now()`. Schedules restart from the frozen time, so none is due until
+    you move the clock.
 
     Args:
         at: A datetime. Defaults to the current time.
@@ -64,7 +65,7 @@ class FrozenClock:
 
     def now(self) -> datetime:
         """Return the broker's time."""
-        if self not in _active:
+        if self not in frozen_clocks:
             raise InvalidOption("This clock is not frozen. Use it inside 'with freeze_clock() as clock'.")
         # Not cached, because rolling back a test also undoes its moves.
         return read_clock(self._aliases[0])
@@ -93,6 +94,7 @@ class FrozenClock:
 
     def __enter__(self) -> Self:
         self._aliases = require_test_databases("freeze_clock")
+        follow_project_clock(connections[self._aliases[0]])
         now = read_clock(self._aliases[0])
         self._previous = now if is_frozen() else None
         for alias in self._aliases:
@@ -100,17 +102,18 @@ class FrozenClock:
                 set_clock(alias, self._at or now)
                 sync_schedules(using=alias)
                 _restart_schedules(alias)
-        _active.append(self)
+        frozen_clocks.append(self)
         return self
 
     def __exit__(self, *_: object) -> None:
-        _active.remove(self)
+        frozen_clocks.remove(self)
         for alias in self._aliases:
             connection = connections[alias]
             # In a broken transaction, the rollback restores the clock.
             is_broken = connection.in_atomic_block and transaction.get_rollback(alias)
             if not is_broken and transaction_status(connection) != TransactionStatus.INERROR:
                 set_clock(alias, self._previous)
+                follow_project_clock(connection)
                 _restart_schedules(alias)
 
     async def __aenter__(self) -> Self:
@@ -122,21 +125,45 @@ class FrozenClock:
 
 
 def is_frozen() -> bool:
-    return bool(_active)
+    return bool(frozen_clocks)
 
 
 def set_clock(alias: str, at: datetime | None) -> None:
     """Stop the clock at a time, or with ``None``, restore the function that the migrations create."""
     time = "statement_timestamp()" if at is None else f"timestamptz '{at.isoformat()}'"
-    SharedGateway(alias).connection.execute(_DEFINITION.format(f" select {time} "))
+    connection = SharedGateway(alias).connection
+    connection.execute(f"select {TRY_LOCK}")
+    connection.execute(_DEFINITION.format(f" select {time} "))
+
+
+def adapt_to_moved_time(alias: str, *, syncs_schedules: bool) -> None:
+    """Adjust the jobs and schedules that were stored before the test moved ``timezone.now()``.
+
+    Schedules restart if they count from the real time or from a later one. We can't tell when the test moved the time,
+    so a run in the current minute counts as due.
+    """
+    now, schedules = read_clock(alias), Schedule.objects.using(alias)
+    # They have no delay, so they must not wait for the time at which they were enqueued.
+    blocked = Job.objects.using(alias).filter(state=JobState.BLOCKED, available_at=F("created_at"))
+    blocked.filter(available_at__gt=now).update(created_at=now, available_at=now)
+    times = schedules.filter(counts_from__lte=now).values_list("id", "updated_at")
+    started = [schedule_id for schedule_id, updated_at in times if updated_at in sent_times]
+    if syncs_schedules:
+        sync_schedules(using=alias)
+    others = schedules.exclude(id__in=started)
+    _restart(others, now.replace(second=0, microsecond=0) - timedelta.resolution)
+    others.update(updated_at=now)
 
 
 def _restart_schedules(alias: str) -> None:
     """Restart the schedules from now, dropping the runs that were missed since the test database was migrated."""
-    now = read_clock(alias)
-    schedules = Schedule.objects.using(alias).filter(is_enabled=True, removed_at=None)
+    _restart(Schedule.objects.using(alias), read_clock(alias))
+
+
+def _restart(schedules: QuerySet[Schedule], after: datetime) -> None:
+    schedules = schedules.filter(is_enabled=True, removed_at=None)
     for schedule_id, definition in schedules.values_list("id", Cast("definition", TextField())):
         # The scheduler reports an invalid definition.
         with suppress(InvalidSchedule):
-            first = read_definition(definition).recurrence.next_after(now)
-            schedules.filter(id=schedule_id).update(counts_from=now, next_run_at=first, wake_at=first)
+            first = read_definition(definition).recurrence.next_after(after)
+            schedules.filter(id=schedule_id).update(counts_from=after, next_run_at=first, wake_at=first)

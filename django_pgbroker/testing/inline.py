@@ -1,6 +1,7 @@
 """The parts of the test helpers that differ with ``PGBROKER["INLINE"]``, where jobs are in memory."""
 
 from collections.abc import Sequence
+from contextlib import nullcontext
 from datetime import datetime
 from typing import Self
 
@@ -14,6 +15,7 @@ from django_pgbroker.inline.gateway import list_nodes, refuse
 from django_pgbroker.inline.memory import Job, find_memory, frozen_times, now
 from django_pgbroker.inline.runner import Change, Runner, list_uncommitted
 from django_pgbroker.registry import JobType
+from django_pgbroker.runtime.clocks import HeldTime
 from django_pgbroker.testing.assertions import EnqueuedJob, _load_arguments
 from django_pgbroker.testing.clock import FrozenClock
 from django_pgbroker.testing.runner import _describe_loop, _drop_first_success
@@ -76,7 +78,9 @@ def run_jobs(only: Sequence[JobType], max_jobs: int, *, schedules: bool, **optio
     if schedules:
         refuse("run_jobs(schedules=True)")
     runner = _TestRunner(only, max_jobs, **options)
-    runner.run(list_uncommitted())
+    began = now()
+    with nullcontext() if frozen_times else HeldTime(began, began).hold():
+        runner.run(list_uncommitted())
     return runner.runs
 
 

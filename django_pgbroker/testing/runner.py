@@ -17,10 +17,11 @@ from django_pgbroker.lazy import lazy_function
 from django_pgbroker.runtime.declarations import sync_limits
 from django_pgbroker.runtime.names import declare_names, rolling_back_new_names
 from django_pgbroker.tenancy import all_tenants
-from django_pgbroker.testing.clock import is_frozen
+from django_pgbroker.testing.clock import adapt_to_moved_time, is_frozen
 from django_pgbroker.testing.database import SharedGateway, require_test_databases
 from django_pgbroker.testing.job_types import JobReference, find_job_type
 from django_pgbroker.testing.maintenance import enqueue_due_schedules, promote_due_jobs, run_maintenance
+from django_pgbroker.testing.project_clock import holding_clock
 from django_pgbroker.testing.worker import InlineWorker, JobRun
 
 _run_inline_jobs: Callable[..., list[JobRun]] = lazy_function("django_pgbroker.testing.inline.run_jobs")
@@ -35,14 +36,16 @@ def run_jobs(
 ) -> list[JobRun]:
     """Run all due jobs, and the jobs that they enqueue or unblock, on the test's own connection.
 
-    It never waits. A job that is delayed or retried with a backoff during the call is left for a later call.
+    It never waits, and the broker's clock stands still at `timezone.now()` until it returns. A job that is delayed,
+    retried with a backoff or over a rate limit is left for a later call.
 
     Args:
         *only: Run only these jobs, tasks or job type names. Defaults to all.
         raise_errors: Stop at the first failed attempt, record it and raise the handler's exception.
         deliver_twice: Run each job again after it first succeeds, as if its worker had stopped before recording the
             result. Atomic jobs run once, because their result commits with their writes. So do at-most-once jobs.
-        schedules: First enqueue the jobs of schedules that are due. Requires `freeze_clock()`.
+        schedules: First enqueue the jobs of schedules that are due. Requires `freeze_clock()`, or a test that sets
+            the time with a library such as freezegun.
         max_jobs: Fail if jobs are still due after this many attempts.
 
     Returns:
@@ -69,20 +72,24 @@ def run_jobs(
         aliases = require_test_databases("run_jobs")
     except SynchronousOnlyOperation as error:
         raise SynchronousOnlyOperation(f"{error} In an async test, use 'await arun_jobs()'.") from error
-    if schedules and not is_frozen():
-        raise InvalidOption("schedules=True would depend on the time of day. Use it inside 'with freeze_clock(...)'.")
     runs: list[JobRun] = []
     delivered: set[int] = set()
     # A second connection for new names could wait for the test's locks.
-    with rolling_back_new_names(*aliases), all_tenants():
+    with rolling_back_new_names(*aliases), all_tenants(), holding_clock(aliases) as is_moved:
+        if schedules and not (is_moved or is_frozen()):
+            raise InvalidOption(
+                "schedules=True would depend on the time of day. Use it inside 'with freeze_clock(...)', or set the "
+                "time with freezegun or time-machine."
+            )
         workers = {}
         for gateway in map(SharedGateway, aliases):
             declare_names(gateway.alias)
             sync_limits(gateway.alias)
             run_maintenance(gateway)
+            if is_moved:
+                adapt_to_moved_time(gateway.alias, syncs_schedules=schedules)
             if schedules:
                 enqueue_due_schedules(gateway.alias, raise_errors=raise_errors)
-            # Only once, so that a short backoff doesn't make the result depend on the machine's speed.
             promote_due_jobs(gateway)
             workers[InlineWorker(gateway, job_types)] = gateway
         while found := next(((worker, claims) for worker in workers if (claims := worker.claim())), None):

@@ -97,7 +97,7 @@ def test_naive_datetimes_are_in_the_default_time_zone(naive, declare, broker_dat
         Queue.objects.get(name="default").resume_at,
         JobFilter(created_after=local).created_after,
         ErrorFilter(since=local).since,
-        *preview_schedule(once(local, tz="Asia/Tokyo"), now=local - HOUR).upcoming,
+        preview_schedule(once(local, tz="Asia/Tokyo"), now=local - HOUR).upcoming[0].instant,
     ] == [at] * 6
 
 

@@ -42,6 +42,7 @@ from django_pgbroker.domain.workflows.dependencies import Links, read_links
 from django_pgbroker.operations.enqueue.routing import choose_connection
 from django_pgbroker.plugins import capture_headers
 from django_pgbroker.registry import JobType
+from django_pgbroker.runtime.clocks import HeldTime
 from django_pgbroker.runtime.key_holders import describe_request
 from django_pgbroker.runtime.payloads import dump_arguments, find_small_limit
 from django_pgbroker.runtime.running_job import find_parent_id, inherit
@@ -213,7 +214,9 @@ def _resolve_priority(job_type: JobType, requested: int | str | None, settings: 
 def _resolve_start(options: JobOptions) -> TimeSpec:
     if options.delay is not None:
         return TimeSpec(seconds=read_duration("delay", options.delay))
-    return NOT_GIVEN if options.run_at is None else TimeSpec(at=read_time("run_at", options.run_at))
+    if options.run_at is None:
+        return NOT_GIVEN
+    return TimeSpec(at=HeldTime.adjust_start(read_time("run_at", options.run_at)))
 
 
 def _debounce(job_type: JobType, options: JobOptions, start: TimeSpec) -> TimeSpec:
