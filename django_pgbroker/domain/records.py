@@ -7,6 +7,9 @@ from typing import Any, NamedTuple
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.states import JobState, Outcome, OutcomeCause
 
+#: A claim statement returns this in place of arguments that may be large. ``load_large_arguments()`` reads them.
+NOT_LOADED = ""
+
 
 class ClaimedJob(NamedTuple):
     """A job that this process holds a lease on. The fields are the columns of ``claim_jobs``, in order.

@@ -1,12 +1,13 @@
 """Claim pending jobs. Each claim has a lease and a fencing token."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import psycopg
 
+from django_pgbroker.domain.batches import BATCH_BYTES
 from django_pgbroker.domain.limits.rules import DEFAULT_WEIGHT
-from django_pgbroker.domain.records import ClaimedJob
+from django_pgbroker.domain.records import NOT_LOADED, ClaimedJob
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import Gateway
@@ -110,6 +111,29 @@ def read_claimed_jobs(*cursors: psycopg.Cursor[Any]) -> list[ClaimedJob]:
     return claims
 
 
+def load_large_arguments(gateway: Gateway, claims: Sequence[ClaimedJob], max_bytes: int) -> list[ClaimedJob]:
+    """Return the first claims with their arguments, until those that were not loaded yet have reached ``max_bytes``."""
+    ids = [claim.id for claim in claims if claim.arguments == NOT_LOADED]
+    params = {"ids": array_of_integers(ids), "bytes": max_bytes}
+    texts = dict(gateway.fetch("load_large_arguments", params)) if ids and max_bytes > 0 else {}
+    loaded = []
+    for claim in claims:
+        if claim.arguments != NOT_LOADED:
+            loaded.append(claim)
+        elif claim.id in texts:
+            loaded.append(claim._replace(arguments=texts[claim.id]))
+        else:
+            break
+    return loaded
+
+
+def load_all_arguments(gateway: Gateway, claims: Sequence[ClaimedJob]) -> list[ClaimedJob]:
+    loaded: list[ClaimedJob] = []
+    while len(loaded) < len(claims):
+        loaded += load_large_arguments(gateway, claims[len(loaded) :], BATCH_BYTES)
+    return loaded
+
+
 def claim_jobs(
     gateway: Gateway,
     *,
@@ -130,18 +154,17 @@ def claim_jobs(
         lower_bound: The lowest ``claim_order`` to scan, in epoch seconds.
     """
     type_ids = "{" + ",".join(map(str, job_type_ids)) + "}"
-    return read_claimed_jobs(
-        send_claim_jobs(
-            gateway,
-            queue_id=queue_id,
-            job_type_ids=type_ids,
-            batch=batch,
-            begin=batch if begin is None else begin,
-            lease_seconds=lease_seconds,
-            worker_id=worker_id,
-            lower_bound=lower_bound,
-        )
+    cursor = send_claim_jobs(
+        gateway,
+        queue_id=queue_id,
+        job_type_ids=type_ids,
+        batch=batch,
+        begin=batch if begin is None else begin,
+        lease_seconds=lease_seconds,
+        worker_id=worker_id,
+        lower_bound=lower_bound,
     )
+    return load_all_arguments(gateway, read_claimed_jobs(cursor))
 
 
 def lease_again(
@@ -150,7 +173,8 @@ def lease_again(
     """Give interrupted claims a new fencing token and their old keys. Only safe if no other worker is running."""
     key_ids = {claim.id: claim.key_ids for claim in claims}
     params = {"ids": array_of_integers(key_ids), "lease_seconds": lease_seconds, "worker_id": worker_id}
-    return [each._replace(key_ids=key_ids[each.id]) for each in read_claimed_jobs(gateway.send("lease_again", params))]
+    leased = load_all_arguments(gateway, read_claimed_jobs(gateway.send("lease_again", params)))
+    return [each._replace(key_ids=key_ids[each.id]) for each in leased]
 
 
 class ManualRunStatus(NamedTuple):
@@ -187,4 +211,5 @@ def claim_one_job(gateway: Gateway, job_id: int, worker_id: int, lease_seconds: 
     """
     params = {"id": job_id, "lease_seconds": lease_seconds, "worker_id": worker_id}
     claims = read_claimed_jobs(gateway.send("claim_one_job", params))
-    return next(iter(claims or read_claimed_jobs(send_admit_jobs(gateway, worker_id, lease_seconds).claims)), None)
+    claims = claims or read_claimed_jobs(send_admit_jobs(gateway, worker_id, lease_seconds).claims)
+    return next(iter(load_all_arguments(gateway, claims)), None)

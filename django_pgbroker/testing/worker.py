@@ -15,7 +15,7 @@ from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.clocks import DatabaseClock
 from django_pgbroker.runtime.signal_sender import HookCall, SignalCall, captured
 from django_pgbroker.store.arrays import array_of_integers
-from django_pgbroker.store.claim import lease_again
+from django_pgbroker.store.claim import lease_again, load_all_arguments
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.names import find_job_type_ids
 from django_pgbroker.testing.context import RecordingLink
@@ -171,7 +171,7 @@ class InlineWorker:
             assert found.status is not None
             poller.limits.learn(found.status, found.claims, now=0, has_skipped=False)
             if found.claims or not found.status.parked:
-                return found.claims
+                return load_all_arguments(self._session.gateway, found.claims)
 
     def execute(self, claims: Sequence[ClaimedJob]) -> list[AttemptResult]:
         with worker_environment():

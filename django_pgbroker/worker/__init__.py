@@ -5,7 +5,7 @@ One job passes through these modules. The main loop in ``worker`` drives all but
 1. ``pacing`` decides when to poll, and ``fetching`` which queues to poll and how many jobs to claim. Among
    several workers, ``waking`` chooses one for each notification.
 2. ``cycle`` claims the job in a poll cycle, one short transaction on the connection that ``session`` holds.
-3. ``claims`` tracks it as in flight, and ``leases`` renews its lease from then on.
+3. ``claims`` tracks it as in flight, and ``leases`` renews its lease from then on. ``large_values`` counts its bytes.
 4. One of the ``pools`` (threads, asyncio or child processes) starts it. ``handlers.executor`` calls the handler and
    puts the outcome, an ``AttemptResult``, in the inbox in ``state``.
 5. The next poll cycle acknowledges the outcome. ``handlers.events`` sends its signals, ``breakers`` counts it, and

@@ -6,10 +6,12 @@ from dataclasses import dataclass, field
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import release
+from django_pgbroker.domain.batches import SMALL_BYTES, split_by_bytes
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import AckReport, AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.worker.handlers.link import Directory
+from django_pgbroker.worker.large_values import LargeValues
 from django_pgbroker.worker.pools.base import Pool, Pools
 
 #: An interrupted call needs a moment to end, which isn't worth a log message.
@@ -26,7 +28,8 @@ class _Withheld:
 class InFlightJobs:
     """The claims that a worker holds and renews, and the outcomes that wait for a poll cycle.
 
-    Only the main thread changes this object, except that the lease keeper calls ``mark_lost``.
+    Only the main thread changes this object, except that the lease keeper calls ``mark_lost`` and the pools add to
+    ``large_results``.
 
     Recording an outcome frees the job's concurrency limits and sequence. So it is withheld, and the lease renewed,
     while ``list_lingering`` says that the job's code still runs. Such a claim occupies no slot.
@@ -52,6 +55,8 @@ class InFlightJobs:
         self._replaced_claims: dict[int, ClaimedJob] = {}
         #: Outcomes that were dropped without a poll cycle, kept for ``on_lost`` hooks.
         self._refused: list[tuple[AttemptResult, ClaimedJob]] = []
+        self.large_arguments = LargeValues(self.find)
+        self.large_results = LargeValues(self.find)
 
     def __len__(self) -> int:
         """Count the ``open_claims``."""
@@ -134,6 +139,13 @@ class InFlightJobs:
             if claim.key_ids:
                 self._has_held_keys = True
 
+    def add_arguments(self, claims: Iterable[ClaimedJob]) -> None:
+        """Replace tracked claims by their copies from ``load_large_arguments()``."""
+        for claim in claims:
+            self._claims[claim.id] = claim
+            if (size := len(claim.arguments or "")) > SMALL_BYTES:
+                self.large_arguments.add(claim.id, claim.lease_token, size)
+
     def _replace_claim(self, lost: ClaimedJob) -> None:
         self._replaced_in_cycle += lost.lease_token in self._in_cycle_tokens
         if withheld := self._withheld.pop(lost.id, None):
@@ -208,7 +220,9 @@ class InFlightJobs:
         return [claim for claim in self._claims.values() if claim.id not in finished]
 
     def begin_cycle(self, limit: int) -> list[AttemptResult]:
-        """Take up to ``limit`` outcomes to acknowledge. Follow with ``end_cycle`` or ``abandon_cycle``."""
+        """Take up to ``limit`` outcomes and one batch of bytes. Follow with ``end_cycle`` or ``abandon_cycle``."""
+        if self.large_results and self._waiting:
+            limit = len(next(split_by_bytes(self._waiting[:limit], lambda each: len(each.result or ""))))
         self._in_cycle, self._waiting = self._waiting[:limit], self._waiting[limit:]
         self._in_cycle_tokens = frozenset([result.lease_token for result in self._in_cycle])
         return self._in_cycle
@@ -217,10 +231,11 @@ class InFlightJobs:
         self._retry(self._in_cycle)
         self._clear_cycle()
 
-    def _retry(self, results: Collection[AttemptResult]) -> None:
-        """Put outcomes first in line for the next poll cycle. Refuse those whose claims were replaced."""
+    def _retry(self, results: Collection[AttemptResult], *, go_last: bool = False) -> None:
+        """Put outcomes back in line, by default at its head. Refuse those whose claims were replaced."""
         self._refuse([result for result in results if not self._is_current(result)])
-        self._waiting = [*filter(self._is_current, results), *self._waiting]
+        current = [*filter(self._is_current, results)]
+        self._waiting = self._waiting + current if go_last else current + self._waiting
 
     def _clear_cycle(self) -> None:
         self._in_cycle, self._in_cycle_tokens, self._replaced_in_cycle = [], frozenset(), 0
@@ -234,7 +249,10 @@ class InFlightJobs:
         busy, stale = report
         done = [result for result in self._in_cycle if result.job_id not in busy] if busy else self._in_cycle
         if busy:
-            self._retry([result for result in self._in_cycle if result.job_id in busy])
+            # If they went first again, large results would leave no room for the others.
+            self._retry(
+                [result for result in self._in_cycle if result.job_id in busy], go_last=bool(self.large_results)
+            )
         if stale:
             self._refuse([result for result in done if result.job_id in stale])
         finished = [(result, self._claims.pop(result.job_id)) for result in done if self._is_current(result)]
@@ -244,7 +262,12 @@ class InFlightJobs:
         if self._lost:
             self._lost.difference_update(result.lease_token for result in done)
         self._clear_cycle()
+        self._forget_sizes()
         return finished
+
+    def _forget_sizes(self) -> None:
+        self.large_arguments.forget_ended()
+        self.large_results.forget_ended()
 
     def forget(self, job_ids: Collection[int]) -> None:
         """Drop claims whose outcomes are known to be recorded."""
@@ -252,6 +275,7 @@ class InFlightJobs:
             if result.job_id in job_ids and self._is_current(result):
                 del self._claims[result.job_id]
         self._waiting = [result for result in self._waiting if result.job_id not in job_ids]
+        self._forget_sizes()
 
     def clear(self) -> None:
         """Drop everything. The jobs are reclaimed when their leases expire."""

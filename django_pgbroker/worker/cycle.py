@@ -3,13 +3,14 @@
 from collections.abc import Callable, Collection, Sequence
 from contextlib import nullcontext
 from functools import cached_property, partial
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 import psycopg
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.progress import ProgressReport
-from django_pgbroker.domain.records import AckReport, AttemptResult, ClaimedJob, PollStatus, Promotion
+from django_pgbroker.domain.records import NOT_LOADED, AckReport, AttemptResult, ClaimedJob, PollStatus, Promotion
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.acknowledge import (
     read_ack_report,
@@ -133,6 +134,10 @@ class PollResult:
     @cached_property
     def claims(self) -> list[ClaimedJob]:
         return read_claimed_jobs(*self._claims)
+
+    @cached_property
+    def has_large_arguments(self) -> bool:
+        return NOT_LOADED in map(attrgetter("arguments"), self.claims)
 
     @property
     def has_only_successors(self) -> bool:

@@ -6,6 +6,7 @@ from functools import cached_property
 from queue import Empty, SimpleQueue
 from typing import NamedTuple
 
+from django_pgbroker.domain.batches import SMALL_BYTES
 from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.runtime.stopping import Stopping
@@ -99,6 +100,12 @@ class WorkerState:
     def attach(self, directory: Directory) -> None:
         """Provide the names for log events, once the worker has registered."""
         self.in_flight.directory = self.heartbeats.directory = directory
+
+    def deliver(self, result: AttemptResult) -> None:
+        """Hand a pool's outcome to the main thread."""
+        if result.result and len(result.result) > SMALL_BYTES:
+            self.in_flight.large_results.add(result.job_id, result.lease_token, len(result.result))
+        self.inbox.put(result)
 
     def receive(self, wait_seconds: float) -> tuple[list[AttemptResult], list[Wake]]:
         """Read the inbox, and keep its outcomes for the next poll cycle. Only the main thread can call this."""

@@ -405,7 +405,7 @@ class Worker:
                 session,
                 results,
                 polls,
-                self._dispatch_claims,
+                self._dispatch_small_claims,
                 reports,
                 [result for result, _ in recorded],
                 {key_id for claim in holders for key_id in claim.key_ids or ()},
@@ -423,7 +423,7 @@ class Worker:
         self._sync_breakers([*self._found, *report.found])
         self._dispatch_claims()
         self._found = report.found
-        if not self._state.inbox.has_items:
+        if not self._state.inbox.has_items or self._state.in_flight.large_arguments:
             self._dispatch_claims()
 
     def _plan_polls(self) -> list[Poll]:
@@ -514,7 +514,13 @@ class Worker:
             found.update_poller(now)
             self.claim_stats.add(found.poll.poller.name, found.claims, now)
             self._state.in_flight.add(claims := self._directory.apply_timeouts(found.claims))
+            claims = self._dispatcher.load_arguments(found, claims)
             self._dispatcher.give(self._suspects.hold(found.poll.poller, claims), is_early=found.poll.is_early)
+
+    def _dispatch_small_claims(self) -> None:
+        """Large arguments need a statement, which has to wait until the current poll cycle has ended."""
+        if not any(found.has_large_arguments for found in self._found):
+            self._dispatch_claims()
 
     def _may_begin(self, claim: ClaimedJob) -> bool:
         """Return whether a job may start. Called by the pools, from their threads, just before each handler."""

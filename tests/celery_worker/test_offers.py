@@ -23,7 +23,7 @@ class Sidecar(pool.CeleryPool):
     def __init__(self, link):
         state = Mock()
         self.outcomes, self.answers = [], set()
-        state.inbox.put = self.outcomes.append
+        state.deliver = self.outcomes.append
         super().__init__(link, Mock(), state, Mock(find_stop=lambda token: None), lambda claim: True, tickets=Mock())
 
     def _is_at_most_once(self, claim):

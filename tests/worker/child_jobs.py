@@ -237,3 +237,8 @@ def raise_like_memory_error(how: str) -> None:
         "name": NotAMemoryError(),
         "reason": Snooze(1, reason="MemoryError upstream"),
     }[how]
+
+
+@job("children.repeat")
+def repeat(size: int) -> str:
+    return "x" * size

@@ -39,11 +39,16 @@ lapses
 select {{ claimed_columns($1, $2, $3) }}
 from claimed
 left join lateral (
-    select version, arguments::text, headers::text, correlation_id
+    select {{ claimed_payload }}
     from pgbroker.job_payload
     where job_id = claimed.id
     offset 0
 ) as payload on true
+
+
+-- fragment: claimed_payload
+-- The columns of job_payload that a claim returns. Arguments that may be large are left to load_large_arguments.
+version, case when {{ is_small(arguments) }} then arguments::text else '' end as arguments, headers::text, correlation_id
 
 
 -- fragment: is_claim_held

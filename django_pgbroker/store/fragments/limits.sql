@@ -33,7 +33,10 @@ cross join lateral (
         else cost end::float8 as cost
     from pgbroker.limit_job_type
     cross join lateral (
-        select defaults || (select {{ limit_arguments }} from pgbroker.job_payload where job_id = job.id) as given offset 0
+        select case when {{ reads_arguments }} then
+            defaults || (select {{ limit_arguments }} from pgbroker.job_payload where job_id = job.id)
+        end as given
+        offset 0
     ) as payload
     where job_type_id = job.job_type_id
     union all
@@ -183,6 +186,11 @@ from pgbroker.job
 where state = {{ job.parked }} and parked_on = $1 and claim_order >= $2
   and queue_id <> all (array(select queue.id from pgbroker.queue where paused_at is not null))
 order by claim_order, id
+
+
+-- fragment: reads_arguments
+-- Whether a row of limit_job_type takes a job's key or cost from its arguments.
+(key_arguments <> '[]' or cost_argument is not null)
 
 
 -- fragment: refill_rate

@@ -16,8 +16,22 @@ case when %(is_bounded)s::boolean then pgbroker.clock() - interval '2 seconds' e
 -- index:   limit_key_pkey
 -- An insert would wait for a concurrent insert of the same key, so it needs one of the advisory locks. Usage is read by the
 -- next statement, because this one's snapshot is older than its locks.
-with needed as materialized (
-    {{ job_keys({{ passed('pgbroker.limited_jobs', bigint[]) }}) }}
+-- A key from an argument takes reading all of the job's arguments. The jobs after the first 128 MiB stay pending, so that
+-- the statement can't time out.
+with affordable as materialized (
+    select case when exists (select from pgbroker.limit_job_type where {{ reads_arguments }}) then array(
+        select id
+        from (
+            select id, sum(
+                (select {{ largest_size(arguments) }} from pgbroker.job_payload where job_id = handed.id)
+            ) over (rows between unbounded preceding and 1 preceding) as bytes_ahead
+            from unnest({{ passed('pgbroker.limited_jobs', bigint[]) }}) as handed (id)
+        ) as sized
+        where coalesce(bytes_ahead, 0) < 134217728
+    ) else {{ passed('pgbroker.limited_jobs', bigint[]) }} end as ids
+),
+needed as materialized (
+    {{ job_keys((select ids from affordable)) }}
 ),
 wanted as materialized (
     select distinct key_id, limit_id, tenant_id, key from needed

@@ -1,6 +1,8 @@
 """Decide how many jobs to claim from each queue, and hand the claimed jobs to their pools.
 
 A worker prefetches short jobs: it claims more than it has free slots for, and they wait in the pool's backlog.
+
+Large arguments and results shorten the prefetch, so that a pool holds one job per slot and a few batches of bytes.
 """
 
 import math
@@ -8,14 +10,17 @@ import random
 import time
 from collections import deque
 from collections.abc import Iterable, Sequence
+from operator import attrgetter
 
 from django_pgbroker.domain.attempt_results import release
+from django_pgbroker.domain.batches import BATCH_BYTES
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import Outcome
+from django_pgbroker.store.claim import load_large_arguments
 from django_pgbroker.worker.claims import InFlightJobs, release_waiting
 from django_pgbroker.worker.cycle import PollResult
-from django_pgbroker.worker.fetching.poller import Batch, Poll, QueuePoller
+from django_pgbroker.worker.fetching.poller import ANY_NUMBER, Batch, Poll, QueuePoller
 from django_pgbroker.worker.pools.base import Pool, Pools
 from django_pgbroker.worker.session import Session
 
@@ -70,6 +75,14 @@ class Fetcher:
         self._position = 0
         self._handler_seconds: float | None = None
         self._time_factor = 1.0
+        #: How many of the latest jobs fit into a batch of bytes, by their arguments and by their results.
+        self.max_by_arguments = self.max_by_results = ANY_NUMBER
+        #: Whether the last poll found jobs whose arguments it had no room for.
+        self.lacks_bytes = False
+
+    @property
+    def _max_jobs(self) -> int:
+        return max(self.max_by_arguments, 1)
 
     @property
     def open_pollers(self) -> list[QueuePoller]:
@@ -102,7 +115,8 @@ class Fetcher:
         This uses handler time, not the worker's throughput, which would shrink batches when workers share CPUs.
         """
         seconds = _PREFETCH_SECONDS * self._time_factor
-        return self._concurrency + min(self._prefetch_limit, int(self._jobs_per_second * seconds))
+        by_bytes = 0 if self.lacks_bytes else min(self.max_by_arguments, self.max_by_results)
+        return self._concurrency + min(self._prefetch_limit, by_bytes, int(self._jobs_per_second * seconds))
 
     @property
     def stall_seconds(self) -> float:
@@ -164,7 +178,7 @@ class Fetcher:
             room = min(room, free + 1)
         if self._is_strict:
             # Waiting for a permit would let a later queue go first.
-            polls = [poller.poll(room, now, begin=min(room, free)) for poller in self._next_in_order(now)]
+            polls = [poller.poll(room, now, min(room, free), self._max_jobs) for poller in self._next_in_order(now)]
             return [poll._replace(needs_permit=False, is_early=is_early) for poll in polls]
         polls = self._share(room, free, now)
         return [poll._replace(is_early=True) for poll in polls] if is_early else polls
@@ -191,7 +205,7 @@ class Fetcher:
         polls = []
         for poller, share in zip(due, shares, strict=True):
             if share:
-                polls.append(poller.poll(share, now, begin=min(share, free)))
+                polls.append(poller.poll(share, now, min(share, free), self._max_jobs))
                 free -= polls[-1].begin // poller.chunk
         return polls
 
@@ -352,10 +366,42 @@ class Dispatcher:
         return [(feeder, math.ceil(filled[kind])) for kind, feeder in self._feeders.items()]
 
     def _weigh(self, claim: ClaimedJob) -> float:
-        return 1 / self._chunks.get(claim.job_type_id, 1)
+        if (chunk := self._chunks.get(claim.job_type_id)) is None:
+            return 1
+        return min(max(1 / chunk, len(claim.arguments or "") / BATCH_BYTES), 1)
 
     def _kind_of(self, claim: ClaimedJob) -> ExecutorKind:
         return self._kinds[claim.queue_id, claim.job_type_id]
+
+    def load_arguments(self, found: PollResult, claims: list[ClaimedJob]) -> list[ClaimedJob]:
+        """Return the first of a poll's claims with their arguments, as far as there is room. Release the others.
+
+        A free slot has room for one batch of bytes, and all jobs that aren't running share another.
+        """
+        feeder = self._feeders[found.poll.poller.kind]
+        fetcher = feeder.fetcher
+        if not found.has_large_arguments:
+            if claims:
+                fetcher.max_by_arguments, fetcher.lacks_bytes = ANY_NUMBER, False
+            return claims
+        if any(claim.follows for claim in claims):  # No job may be kept without the one that it follows.
+            claims = sorted(claims, key=attrgetter("id"))
+        held = dict(self._count_held(()))[feeder] - len(claims) / found.poll.poller.chunk
+        room = BATCH_BYTES
+        if held >= feeder.pool.capacity:
+            running = set().union(*(each.pool.running_ids() for each in self._feeders.values()))
+            room -= self._in_flight.large_arguments.count_bytes(without=running)
+        loaded: list[ClaimedJob] = []
+        try:
+            loaded = load_large_arguments(self._session.gateway, claims, room)
+        finally:
+            self._in_flight.accept(map(release, claims[len(loaded) :]))
+        self._in_flight.add_arguments(loaded)
+        size = sum(len(claim.arguments or "") for claim in loaded)
+        fetcher.lacks_bytes = size < BATCH_BYTES and len(loaded) < len(claims)
+        if size and not fetcher.lacks_bytes:
+            fetcher.max_by_arguments = BATCH_BYTES * len(loaded) // size
+        return loaded
 
     def give(self, claims: Sequence[ClaimedJob], *, is_early: bool = False) -> None:
         """Hand over the claims of one poll, which all run in the same pool.
@@ -388,13 +434,23 @@ class Dispatcher:
                 throttle.pay(each.claims, now)
 
     def may_begin(self, claim: ClaimedJob) -> bool:
-        """Return whether a job is on time for its rate limit. Called from the pools' threads."""
+        """Return whether a job is on time for its rate limit, and its result has room. Called from any thread."""
+        if self._in_flight.large_results.total_bytes >= BATCH_BYTES and self._has_result_per_slot(claim):
+            return False
         if (throttle := self._session.find_throttle(claim)) and not throttle.is_paid(claim):
             return False
         start_by = self._start_by.get(claim.lease_token)
         return start_by is None or time.monotonic() <= start_by
 
+    def _has_result_per_slot(self, claim: ClaimedJob) -> bool:
+        kind, finished = self._kind_of(claim), self._in_flight.large_results.list_claims()
+        return sum(self._kind_of(each) is kind for each in finished) >= self._feeders[kind].pool.capacity
+
     def measure(self, results: Sequence[AttemptResult]) -> None:
+        large = self._in_flight.large_results
+        size, count = large.total_bytes, len(large)
+        for feeder in self._feeders.values() if results or size else ():
+            feeder.fetcher.max_by_results = max(BATCH_BYTES - size, 0) * count // size if size else ANY_NUMBER
         if self._only:
             self._only.measure(results, self._in_flight)
             return

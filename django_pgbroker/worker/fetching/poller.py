@@ -33,6 +33,9 @@ _SLOW_CHECK_SECONDS = 0.01
 #: Stands for more jobs than a check counts.
 _BACKLOG = 10**9
 
+#: No limit on the number of jobs in a claim.
+ANY_NUMBER = 10**9
+
 #: The cost of locking one job. Subtracted, so that a large batch does not count as slow.
 _SECONDS_PER_JOB = 0.00002
 _SECONDS_PER_PREFETCHED_JOB = 0.000006
@@ -220,7 +223,7 @@ class QueuePoller:
     def _allows_shortcut(self, until: float) -> bool:
         return until < self._promotions.due_at and not (self.bounds.is_slow or self.limits.awaits_token)
 
-    def poll(self, room: int, now: float, begin: int | None = None) -> Poll:
+    def poll(self, room: int, now: float, begin: int | None = None, max_jobs: int = ANY_NUMBER) -> Poll:
         """Return a claim for up to ``room`` handler calls, of which ``begin`` (by default all) have a free slot."""
         if self.throttle:
             room = min(room, max(self.throttle.count_tokens(now), 1))
@@ -232,6 +235,7 @@ class QueuePoller:
         promotions.expected_at = math.inf
         share = self.schedule.begin_claim(now, skips_check=skips_check)
         batch = min(room, share.jobs if share else room) * self.chunk
+        batch = min(batch, max_jobs)
         begin = batch if begin is None else min(begin * self.chunk, batch)
         poll = Poll(self, batch, begin, Start(), None, is_woken, share=share, spare=room * self.chunk - batch)
         shortcut = None if share and not skips_check else self.shortcuts.choose(now, is_woken=is_woken, admits=admits)

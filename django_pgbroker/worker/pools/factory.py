@@ -33,7 +33,7 @@ def make_pools(
     make_process_pool: PoolFactory | None = None,
 ) -> Pools:
     """Return the pools, not yet started. A claim is released if ``may_begin`` rejects it just before it starts."""
-    options, directory, deliver = session.options, session.directory, state.inbox.put
+    options, directory, deliver = session.options, session.directory, state.deliver
     logins = SlotLogins(directory, state.pause.request)
 
     def execute(claim: ClaimedJob, region: Region) -> AttemptResult:

@@ -11,6 +11,7 @@ from types import MappingProxyType
 
 from django.db import connections
 
+from django_pgbroker.domain.batches import BATCH_BYTES
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import Stop
@@ -253,6 +254,7 @@ class ThreadPool:
                 not isinstance(following, _Chunk)
                 or following[0].job_type_id != type_id
                 or len(following) > room
+                or sum(len(claim.arguments or "") for claim in chunk) >= BATCH_BYTES
                 or len(split_by_tenant([chunk[0], following[0]])) > 1
             ):
                 self._backlog.appendleft(following)

@@ -54,6 +54,11 @@ def add(x, y):
     return x + y
 
 
+@app.task(name="is_text", ignore_result=True)
+def is_text(value):
+    return isinstance(value, str)
+
+
 @app.task(name="note", ignore_result=True)
 def note(name):
     record(name)

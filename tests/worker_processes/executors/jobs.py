@@ -156,3 +156,13 @@ async def once_async(path, then=None):
         os.kill(os.getpid(), signal.SIGKILL)
     if then == "block":
         await asyncio.sleep(LIMIT_SECONDS)
+
+
+@job("executors.measure")
+def measure(text="", result_size=0):
+    return "r" * result_size if result_size else len(text)
+
+
+@job("executors.measure_async")
+async def measure_async(text="", result_size=0):
+    return "r" * result_size if result_size else len(text)

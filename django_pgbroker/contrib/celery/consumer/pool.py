@@ -192,7 +192,7 @@ class CeleryPool:
             return
         results, self._results, self._report_at = self._results, [], now + _COLLECT_SECONDS
         for result in results:
-            self._state.inbox.put(result)
+            self._state.deliver(result)
 
     def _handle(self, message: object) -> None:
         match message:

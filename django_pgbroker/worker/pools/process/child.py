@@ -27,6 +27,7 @@ from django.db import connections
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import release
+from django_pgbroker.domain.batches import BATCH_BYTES
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.failures.tracebacks import walk_leaves
 from django_pgbroker.domain.job_logs import LogLine
@@ -54,6 +55,7 @@ from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, f
 from django_pgbroker.worker.handlers.logins import SlotLogins
 from django_pgbroker.worker.pools.base import pop_all
 from django_pgbroker.worker.pools.process.protocol import (
+    TO_OTHERS,
     ChildConfig,
     Frame,
     FrameReader,
@@ -195,6 +197,7 @@ class Child:
         self._exit_seconds = 0.0
         self._is_in_job = False
         self._is_exiting = False
+        self._result_bytes = 0
         self._job_logging = ExitStack()
 
     def run(self) -> None:
@@ -297,6 +300,7 @@ class Child:
             self._link.flush()
             self._send(pack_result(result))
             self._page.end()
+            self._check_result_size(result)
             ran += may_start
             if result.outcome is Outcome.COMPLETED and self._directory.job_types[claim.job_type_id].at_most_once:
                 self._starts.succeeded.append(claim)
@@ -310,6 +314,13 @@ class Child:
         if (job_type := self._directory.job_types.get(claim.job_type_id)) is None:
             return False  # It was claimed before the worker knew that its type is missing here.
         return not job_type.at_most_once or self._starts.record(claim, connections[self._logins.database])
+
+    def _check_result_size(self, result: AttemptResult) -> None:
+        """After a batch of results, return the waiting claims. The worker only sends them again if it has room."""
+        self._result_bytes = self._result_bytes + len(result.result or "") if self._waiting else 0
+        if self._result_bytes >= BATCH_BYTES:
+            self._result_bytes = 0
+            self._send(pack_object(Frame.RECALL, (TO_OTHERS, [claim.lease_token for claim in pop_all(self._waiting)])))
 
     def _return_claims(self) -> None:
         self._send(pack_object(Frame.NO_CONNECTION, [claim.lease_token for claim in pop_all(self._waiting)]))

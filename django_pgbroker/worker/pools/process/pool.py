@@ -26,6 +26,8 @@ from django_pgbroker.worker.handlers.log_capture import AddLine
 from django_pgbroker.worker.handlers.logins import REST_SECONDS
 from django_pgbroker.worker.pools.base import Running, pop_all
 from django_pgbroker.worker.pools.process.protocol import (
+    TO_OTHERS,
+    TO_QUEUE,
     ChildConfig,
     Frame,
     unpack_completed,
@@ -51,9 +53,6 @@ _SMOOTHING = 0.1
 
 #: How long the worker waits for its first child before it claims jobs.
 _START_SECONDS = 10.0
-
-#: Where recalled claims go: to other children, or back to their queue.
-_TO_OTHERS, _TO_QUEUE = b"o", b"q"
 
 
 class ProcessPool:
@@ -234,7 +233,7 @@ class ProcessPool:
             self._should_recall = False
             for child in self._children:
                 if child.has_waiting and not child.is_recalled:
-                    child.recall(_TO_QUEUE)
+                    child.recall(TO_QUEUE)
         for child in self._children:
             events = selectors.EVENT_READ | (selectors.EVENT_WRITE if child.has_unsent else 0)
             if self._selector.get_key(child.connection).events != events:
@@ -269,7 +268,7 @@ class ProcessPool:
                     self._add_log_line(claim, LogLine(*line))
             case Frame.NO_CONNECTION:
                 child.refused_at = time.monotonic()
-                self._take_recalled(child, _TO_OTHERS, unpack_object(content))
+                self._take_recalled(child, TO_OTHERS, unpack_object(content))
                 self._on_refusal()
             case Frame.FAILED:
                 child.failure = content.decode(errors="replace")
@@ -286,7 +285,7 @@ class ProcessPool:
     def _take_recalled(self, child: ChildProcess, purpose: bytes, tokens: list[int]) -> None:
         child.is_recalled = False
         claims = [claim for token in tokens if (claim := child.held.pop(token, None))]
-        if purpose == _TO_QUEUE:
+        if purpose == TO_QUEUE:
             for claim in claims:
                 self._deliver(release(claim))
         else:
@@ -348,7 +347,7 @@ class ProcessPool:
                     child.is_retired = True
                     child.disconnect()
             elif len(child.held) > 1 and not child.is_recalled:
-                child.recall(_TO_OTHERS)
+                child.recall(TO_OTHERS)
 
     def _register(self, child: ChildProcess) -> None:
         child.page.set_clock(self._now())
@@ -362,7 +361,7 @@ class ProcessPool:
         if stop and child.page.find_stop(token) != stop:
             child.request_stop(token, stop)
         if len(child.held) > 1 and now - begun_at > _CHECK_SECONDS and not child.is_recalled:
-            child.recall(_TO_OTHERS)
+            child.recall(TO_OTHERS)
         job_type = self._directory.job_types.get(claim.job_type_id)
         if job_type and job_type.heartbeat_timeout_seconds is not None:
             self._pass_heartbeat(claim, job_type.heartbeat_timeout_seconds, child.page.heartbeat_at)

@@ -18,6 +18,9 @@ from django_pgbroker.domain.stops import Stop, StopKind
 _HEADER = struct.Struct("<cI")
 _COMPLETED = struct.Struct("<qqq")
 
+#: Where recalled claims go: to other children, or back to their queue.
+TO_OTHERS, TO_QUEUE = b"o", b"q"
+
 PAGE_SIZE = 1024
 _REASON = slice(128, 640)
 _KINDS = list(StopKind)
