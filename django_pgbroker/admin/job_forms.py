@@ -1,7 +1,9 @@
 """The forms for enqueueing, cloning and editing a job, with one field for each of the handler's parameters."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from itertools import accumulate
 from typing import Any
 
 from django import forms
@@ -18,6 +20,7 @@ from django_pgbroker.admin.actions.forms import (
 )
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidArguments, InvalidPayload, PgbrokerError
+from django_pgbroker.domain.formatting import describe_bytes
 from django_pgbroker.models import Tenant
 from django_pgbroker.operations.enqueue.argument_fields import (
     OTHER_ARGUMENTS,
@@ -27,6 +30,9 @@ from django_pgbroker.operations.enqueue.argument_fields import (
     read_arguments,
 )
 
+#: The longest arguments are left out until the others fit. A browser can triple their size, and Django accepts 2.5 MB.
+MAX_FORM_BYTES = 250_000
+
 
 class ArgumentsForm(ReasonForm):
     """A job's arguments and a reason. ``argument_fields`` comes from ``list_fields()``."""
@@ -34,7 +40,11 @@ class ArgumentsForm(ReasonForm):
     def __init__(self, *args: Any, argument_fields: tuple[ArgumentField, ...], **options: Any) -> None:
         self.argument_fields = argument_fields
         super().__init__(*args, **options)
-        fields = {_field_name(each.name): _make_field(each) for each in argument_fields}
+        self._omitted = _choose_omitted(argument_fields)
+        fields = {
+            _field_name(each.name): _make_omitted_field(each) if each.name in self._omitted else _make_field(each)
+            for each in argument_fields
+        }
         self.fields = {**fields, **self.fields}
 
     def groups(self) -> list[tuple[str, list[forms.BoundField]]]:
@@ -77,6 +87,8 @@ class ArgumentsForm(ReasonForm):
 
     def _text_of(self, field: ArgumentField) -> str:
         value = self.cleaned_data[_field_name(field.name)]
+        if field.name in self._omitted and not value:
+            return field.initial or ""
         return {True: "true", False: "false"}[value] if isinstance(value, bool) else str(value)
 
 
@@ -121,6 +133,26 @@ class CloneForm(NewJobForm):
 def _field_name(argument: str) -> str:
     """Return the field name for an argument. The dot distinguishes it from the options."""
     return f"argument.{argument.replace(' ', '-')}"
+
+
+def _choose_omitted(fields: Iterable[ArgumentField]) -> set[str]:
+    sizes = sorted((len((each.initial or "").encode()), each.name) for each in fields)
+    totals = accumulate(size for size, _name in sizes)
+    return {name for (_size, name), total in zip(sizes, totals, strict=True) if total > MAX_FORM_BYTES}
+
+
+def describe_omitted(size: int) -> str:
+    """Return the help text of a field whose stored value is left out."""
+    return _(
+        "The stored value is too large to show (%(size)s). Leave blank to keep it. To download it, go back to the "
+        "previous page."
+    ) % {"size": describe_bytes(size)}
+
+
+def _make_omitted_field(field: ArgumentField) -> forms.Field:
+    shown = _make_field(replace(field, initial=None, is_required=False))
+    shown.help_text = f"{field.hint} {describe_omitted(len((field.initial or '').encode()))}".lstrip()
+    return shown
 
 
 def _make_field(field: ArgumentField) -> forms.Field:

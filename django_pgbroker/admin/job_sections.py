@@ -11,6 +11,7 @@ from django.utils.translation import gettext as _
 from django_pgbroker.admin.access import can_view_executions
 from django_pgbroker.admin.celery_tasks import view_task
 from django_pgbroker.admin.rendering import HtmlRenderer
+from django_pgbroker.domain.batches import BATCH_BYTES
 from django_pgbroker.domain.job_logs import MAX_RECORDS
 from django_pgbroker.domain.text import make_lines_printable
 from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
@@ -32,7 +33,7 @@ _LOG_CHARACTERS = 200_000
 
 
 def list_sections(site: AdminSite, request: HttpRequest, job: Any) -> list[Section]:
-    detail = read_job_detail(job)
+    detail = read_job_detail(job, max_step_bytes=BATCH_BYTES)
     timeline = _draw_timeline(detail, HtmlRenderer(site, job.read_at, request), request)
     history = [_draw_log(detail), timeline]
     return job_sections(detail, history, has_traceback=can_view_executions(request), task=view_task(detail))
@@ -41,7 +42,8 @@ def list_sections(site: AdminSite, request: HttpRequest, job: Any) -> list[Secti
 def _draw_timeline(detail: JobDetail, renderer: HtmlRenderer, request: HttpRequest) -> Section:
     executions = detail.executions if can_view_executions(request) else ()
     may_view_audit = request.user.has_perm("django_pgbroker.view_auditentry")
-    entries = read_audit(AuditQuery(job_id=detail.job.pk), limit=SHOWN_ROWS).rows if may_view_audit else ()
+    query = AuditQuery(job_id=detail.job.pk)
+    entries = read_audit(query, limit=SHOWN_ROWS, with_changes=False).rows if may_view_audit else ()
     events = [
         {key: renderer.value(value) for key, value in event._asdict().items() if value}
         for event in list_events(detail, executions, entries)

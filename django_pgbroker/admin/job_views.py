@@ -20,8 +20,8 @@ from django_pgbroker.admin.actions.base import ActionAdmin
 from django_pgbroker.admin.actions.buttons import record_result, token_input
 from django_pgbroker.admin.actions.confirmation import CONFIRMED, show_result
 from django_pgbroker.admin.actions.forms import ReasonForm
-from django_pgbroker.admin.display import link
-from django_pgbroker.admin.job_forms import ArgumentsForm, CloneForm, EnqueueForm
+from django_pgbroker.admin.display import link, shorten
+from django_pgbroker.admin.job_forms import MAX_FORM_BYTES, ArgumentsForm, CloneForm, EnqueueForm
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, ENQUEUE_JOB, REVEAL_JOB
 from django_pgbroker.domain.errors import NotPermitted, PgbrokerError, UnknownJobType
@@ -231,7 +231,11 @@ def _reveal(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpResp
         except PgbrokerError as error:
             form.add_error(None, str(error))
         else:
-            context |= {"form": None, "revealed": pretty_json(values)}
+            text = pretty_json(values)
+            context |= {"form": None, "revealed": shorten(text, MAX_FORM_BYTES)}
+            if len(text) > MAX_FORM_BYTES:
+                remark = _("Long values are truncated. Run “manage.py pgbroker_jobs reveal %(id)s” to see them.")
+                context["remark"] = remark % {"id": pk}
     title = _("Hidden arguments of %(target)s") % {"target": model_admin.describe_row(job)}
     return render_page(model_admin, request, title, context, "django_pgbroker/admin/reveal.html")
 

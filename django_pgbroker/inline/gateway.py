@@ -137,6 +137,8 @@ class InlineGateway(CallerGateway):
         spec = job.new.spec
         return [(job.state, spec.job_type, job.result, job.reason, error_class, message, spec.tenant)]
 
+    _sql_find_job_state = _sql_find_job
+
     def _sql_find_job_summaries(self, *, ids: str) -> list[Row]:
         jobs = filter(None, (_find(Job, int(each)) for each in ids.strip("{}").split(",") if each))
         return [(job.id, job.state, job.created_at, job.new.spec.job_type, job.new.spec.tenant) for job in jobs]

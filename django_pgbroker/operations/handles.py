@@ -114,7 +114,7 @@ class JobHandle(Generic[Result_co]):  # noqa: UP046
             ResultNotStored: The job completed, but its result was not stored.
             JobNotFound: The job does not exist.
         """
-        found = self._find()
+        found = self._follow(with_large_result=True)[1]
         if not found.state.is_finished:
             raise JobNotFinished(
                 f"Job {self.id} is {found.state.label} and has no result yet. Try again when it has finished."
@@ -237,9 +237,9 @@ class JobHandle(Generic[Result_co]):  # noqa: UP046
     def _find(self) -> FoundJob:
         return self._follow()[1]
 
-    def _follow(self) -> tuple["JobHandle[Any]", FoundJob]:
+    def _follow(self, *, with_large_result: bool = False) -> tuple["JobHandle[Any]", FoundJob]:
         """Return the job and its handle, which differs from this one if the job was forwarded to another database."""
-        found = self._query(find_job)
+        found = self._query(partial(find_job, with_large_result=with_large_result))
         if found is None:
             raise JobNotFound(
                 f"Job {self.id} does not exist in database {self.using!r}. It was never committed, has been deleted "
@@ -249,7 +249,7 @@ class JobHandle(Generic[Result_co]):  # noqa: UP046
         if forwarding is None:
             return self, found
         if real_id := self._query(lambda *_: forwarding.find_real_id()):
-            return JobHandle(real_id, forwarding.target)._follow()
+            return JobHandle(real_id, forwarding.target)._follow(with_large_result=with_large_result)
         real = forwarding.describe_real_job()
         return self, replace(found, state=real.state, job_type=real.job_type)
 

@@ -208,11 +208,18 @@ def _progress(detail: JobDetail) -> list[Section]:
 
 def _steps(detail: JobDetail) -> list[Section]:
     def result(step: Any) -> Styled | None:
-        return None if step.result is None else Styled("json", json.dumps(step.result, ensure_ascii=False))
+        if not step.is_loaded:
+            return Styled("note", _("(too large to show)"))
+        return (
+            None if step.result is None else Styled("json", json.dumps(split_types(step.result)[0], ensure_ascii=False))
+        )
 
     rows = [(step.name, step.finished_at, result(step)) for step in reversed(detail.steps) if step.name]
     table = Table((_("Step"), _("Finished"), _("Result")), rows, "step,finished,result", full_width=True)
     remark = _("Showing the latest %(count)s.") % {"count": SHOWN_ROWS} if len(rows) == SHOWN_ROWS else ""
+    if not all(step.is_loaded for step in detail.steps):
+        hint = _("Run “manage.py pgbroker_jobs show %(id)s” to see all results.") % {"id": detail.job.pk}
+        remark = f"{remark} {hint}".lstrip()
     cursors = [[(_("Value"), result(step)), (_("Saved"), step.finished_at)] for step in detail.steps if not step.name]
     return [
         Section(_("Completed steps"), table=table, remark=remark),

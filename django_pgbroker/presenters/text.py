@@ -17,6 +17,9 @@ if TYPE_CHECKING:
 #: A string or a lazy translation.
 type Text = StrOrPromise
 
+#: Indenting longer JSON is slow, and can make it a hundred times as long.
+_MAX_INDENTED = 1_000_000
+
 _COUNTS = {
     "job": ngettext_lazy("%(count)s job", "%(count)s jobs", "number"),
     "archived job": ngettext_lazy("%(count)s archived job", "%(count)s archived jobs", "number"),
@@ -61,7 +64,8 @@ def format_amount(number: float) -> str:
 
 
 def pretty_json(value: Any) -> str:
-    return json.dumps(value, indent=2, ensure_ascii=False)
+    text = json.dumps(value, ensure_ascii=False)
+    return text if len(text) > _MAX_INDENTED else json.dumps(value, indent=2, ensure_ascii=False)
 
 
 def describe_job(job: Any) -> str:

@@ -3,7 +3,7 @@
 This includes jobs that older code stored under another job type name, version or key.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import batched
 
 from django.db import OperationalError
@@ -16,6 +16,7 @@ from django_pgbroker.domain.typed.identity import Distinguish
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.payloads import load_key_arguments
 from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.job_queries import split_jobs
 from django_pgbroker.store.limits.deduplication import (
     Holder,
     StoredCall,
@@ -113,11 +114,12 @@ def has_key(call: StoredCall, key: JobKey, tenant: str) -> bool:
 def update_older_keys(gateway: CallerGateway, job_type: JobType) -> None:
     """Give the unfinished jobs of older versions the keys of their upcast arguments, unless a duplicate has them."""
     for jobs in batched(find_older_jobs(gateway, job_type.names, job_type.version), _UPDATE_BATCH):
-        calls = find_stored_calls(gateway, [job_id for job_id, _, _ in jobs])
+        by_id = {job_id: (tenant, age) for job_id, tenant, age in jobs}
         wanted: dict[str, tuple[JobKey, int, str]] = {}
-        for job_id, tenant, age in jobs:
+        for job_id, call in _read_calls(gateway, [*by_id]):
+            tenant, age = by_id[job_id]
             # A storage outage must not keep a worker from starting.
-            if (call := calls.get(job_id)) and FILE_KEY not in call.arguments:
+            if call and FILE_KEY not in call.arguments:
                 key = compute_key(job_type, tenant, call.arguments, call.version)
                 rule = key.rule._replace(period=max(key.rule.period - age, 0))
                 wanted.setdefault(key.id, (key._replace(rule=rule), job_id, tenant))
@@ -129,6 +131,13 @@ def update_older_keys(gateway: CallerGateway, job_type: JobType) -> None:
             return
 
 
+def _read_calls(gateway: CallerGateway, ids: Sequence[int]) -> Iterator[tuple[int, StoredCall | None]]:
+    """Yield each ID with its job, if that still exists."""
+    for batch in split_jobs(gateway, ids):
+        calls = find_stored_calls(gateway, batch)
+        yield from ((job_id, calls.get(job_id)) for job_id in batch)
+
+
 def _take_unless_held(gateway: CallerGateway, wanted: dict[str, tuple[JobKey, int, str]]) -> None:
     held = find_holders(gateway, wanted)
     if not (
@@ -137,9 +146,9 @@ def _take_unless_held(gateway: CallerGateway, wanted: dict[str, tuple[JobKey, in
         return
     with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
         holders = _without_abandoned(gateway, lock_keys(gateway, missing))
-        calls = find_stored_calls(gateway, {holder.job_id for holder in holders.values()})
-        for name, holder in holders.items():
+        calls = _read_calls(gateway, [holder.job_id for holder in holders.values()])
+        for name, (_, call) in zip(holders, calls, strict=True):
             key, _, tenant = wanted[name]
-            if holder.job_id not in calls or has_key(calls[holder.job_id], key, tenant):
+            if call is None or has_key(call, key, tenant):
                 missing.remove(name)
         take_keys(gateway, [wanted[name] for name in missing])

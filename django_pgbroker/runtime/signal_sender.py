@@ -13,6 +13,7 @@ from django.db import connections
 from django.dispatch import Signal
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.batches import BATCH_BYTES, SMALL_BYTES
 from django_pgbroker.domain.failures.tracebacks import quote_error
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import JobFailure
@@ -63,6 +64,8 @@ class HookCall(NamedTuple):
     #: Called on delivery, because it can run upcasters and read a storage.
     load_arguments: Callable[[], Mapping[str, Any]] | None = None
     secrets: Secrets | None = None
+    #: The size of the arguments that it keeps in memory.
+    size: int = 0
 
     @property
     def name(self) -> str:
@@ -121,6 +124,11 @@ class SignalSender:
                 "only once."
             )
             telemetry.warning("signals.dropped", message, waiting=self._max_waiting)
+
+    @property
+    def waiting_bytes(self) -> int:
+        with self._changed:
+            return sum(call.size for call in self._waiting if isinstance(call, HookCall))
 
     def flush(self, timeout: float) -> bool:
         """Wait until the queue is empty. Return ``False`` on timeout."""
@@ -207,6 +215,11 @@ def send_later(calls: Sequence[SignalCall | HookCall]) -> None:
         deliveries += calls
     elif calls:
         _sender.put(calls)
+
+
+def has_room_for(size: int) -> bool:
+    """Return whether another hook call can keep arguments of this size while it waits."""
+    return size <= SMALL_BYTES or _sender.waiting_bytes < BATCH_BYTES
 
 
 def flush_signals(timeout: float) -> bool:

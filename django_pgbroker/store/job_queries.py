@@ -1,10 +1,11 @@
 """Read a job's state, result, progress and history by its ID. Inside ``tenant()``, other tenants' jobs aren't found."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import NamedTuple
 
+from django_pgbroker.domain.batches import split_keys
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.states import JobState, Outcome
@@ -30,12 +31,18 @@ class FoundJob:
     error_message: str | None
 
 
-def find_job(gateway: CallerGateway, job_id: int) -> FoundJob | None:
+def find_job(gateway: CallerGateway, job_id: int, *, with_large_result: bool = True) -> FoundJob | None:
     """Return a live or archived job, or ``None``. It is one statement, so a job that finishes isn't missed."""
-    for state, *rest, tenant in gateway.fetch("find_job", {"id": job_id}):
+    for state, *rest, tenant in gateway.fetch("find_job" if with_large_result else "find_job_state", {"id": job_id}):
         if is_visible(tenant):
             return FoundJob(JobState(state), *rest)
     return None
+
+
+def split_jobs(gateway: CallerGateway, ids: Sequence[int]) -> Iterator[list[int]]:
+    """Yield the IDs in their order, in batches by the size of the jobs' arguments."""
+    sizes = dict(gateway.fetch("measure_arguments", {"ids": array_of_integers(ids)})) if len(ids) > 1 else {}
+    return split_keys((job_id, sizes.get(job_id, 0)) for job_id in ids)
 
 
 class JobSummary(NamedTuple):

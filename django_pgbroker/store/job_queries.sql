@@ -2,14 +2,8 @@
 -- estimate job counts and find recently finished jobs for the admin.
 
 
--- name: find_job
--- purpose: read the state and result of a live or finished job, in one snapshot
--- params:  id bigint
--- returns: state, job_type, result (json text, null when none is stored), reason, error_class, error_message,
---          tenant; no row when the job is unknown
--- moves:
--- locks:   none
--- index:   job_pkey
+-- fragment: found_job
+-- The row of find_job. $1: the result of an archived job
 select
     found.state,
     (select name from pgbroker.job_type where job_type.id = found.job_type_id) as job_type,
@@ -23,11 +17,42 @@ from (
     from pgbroker.job
     where id = %(id)s::bigint
     union all
-    select state, job_type_id, tenant_id, result::text, reason, error_class, error_message
+    select state, job_type_id, tenant_id, ($1)::text, reason, error_class, error_message
     from pgbroker.archived_job
     where id = %(id)s::bigint
 ) as found
-limit 1;
+limit 1
+
+
+-- name: find_job
+-- purpose: read the state and result of a live or finished job, in one snapshot
+-- params:  id bigint
+-- returns: state, job_type, result (json text, null when none is stored), reason, error_class, error_message,
+--          tenant; no row when the job is unknown
+-- moves:
+-- locks:   none
+-- index:   job_pkey
+{{ found_job(result) }};
+
+
+-- name: find_job_state
+-- purpose: like find_job, but leave out a large result; that of a forwarding job is always small
+-- params:  id bigint
+-- returns: as for find_job
+-- moves:
+-- locks:   none
+-- index:   job_pkey
+{{ found_job(case when pg_column_size(result) <= 1000 then result end) }};
+
+
+-- name: measure_arguments
+-- purpose: estimate the size of the arguments of live and finished jobs
+-- params:  ids bigint[]
+-- returns: id, bytes
+-- moves:
+-- locks:   none
+-- index:   job_pkey, job_payload_pkey, archived_job_pkey
+select id, {{ estimated_size(arguments) }} from ({{ stored_jobs(%(ids)s::bigint[]) }}) as stored;
 
 
 -- name: find_job_summaries

@@ -1,37 +1,31 @@
-"""A worker holds one job per slot and a few batches of bytes. The tests make a batch smaller, to need less data."""
+"""A worker holds one job per slot and a few batches of bytes."""
 
 import json
-import sys
 from collections import Counter
 
 import psycopg
 import pytest
 
 from django_pgbroker import Concurrency, JobState, RateLimit, outbox
-from django_pgbroker.domain import batches
 from django_pgbroker.domain.records import NOT_LOADED
 from django_pgbroker.models import ArchivedJob, Execution, Job
+from django_pgbroker.runtime import signal_sender
 from django_pgbroker.store import claim as store
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.testing import run_jobs
 from django_pgbroker.worker.claims import InFlightJobs
 from django_pgbroker.worker.fetching import fetcher
-from tests.large_values.values import MAKERS, make_random, make_repeated
+from tests.large_values.values import BATCH, MAKERS, SIZE, make_random, make_repeated
+from tests.maintenance.waiting import wait_until
 from tests.outbox.endpoint import serve
 from tests.worker import child_jobs
 
-BATCH, SIZE, JOBS, SLOTS = 200_000, 100_000, 60, 2
+pytestmark = pytest.mark.usefixtures("small_batches")
+
+JOBS, SLOTS = 60, 2
 
 #: The slots, a batch that waits for them, one that has finished, and the values that end those batches.
 MAX_HELD = SLOTS * SIZE + 3 * (BATCH + SIZE)
-
-
-@pytest.fixture(autouse=True)
-def small_batches(monkeypatch):
-    for name, module in list(sys.modules.items()):
-        if name.startswith("django_pgbroker.") and vars(module).get("BATCH_BYTES") and module is not batches:
-            monkeypatch.setattr(module, "BATCH_BYTES", BATCH)
-    monkeypatch.setattr(batches, "BATCH_BYTES", BATCH)
 
 
 @pytest.fixture(autouse=True)
@@ -95,7 +89,7 @@ KINDS = {
 
 
 @pytest.mark.parametrize(("kind", "make"), [("thread", make_random), *((kind, make_repeated) for kind in KINDS)])
-def test_held_arguments_follow_the_slots(declare, run_until_empty, settings, peaks, kind, make):
+def test_held_arguments_follow_the_slots(declare, run_until_empty, settings, peaks, *, kind, make):
     settings.PGBROKER = {"QUEUES": {"default": {"fair": kind == "fair queue"}}}
     handler, options = KINDS[kind]
     job = declare(**options)(handler)
@@ -222,3 +216,27 @@ def test_run_jobs_passes_large_arguments(declare, db):
     run_jobs(deliver_twice=True)
 
     assert handle.result() == SIZE
+
+
+@pytest.mark.expects_errors("job.dead")
+def test_hooks_that_fall_behind_read_their_arguments_again(declare, start, gate):
+    seen = []
+
+    def on_dead(failure):
+        if not seen:
+            gate.wait()
+        seen.append(failure.arguments)
+
+    @declare(max_attempts=1, on_dead=on_dead)
+    def fail(text):
+        raise ValueError
+
+    fail.enqueue_many([{"text": make_repeated(SIZE)}] * 10)
+    start()
+    wait_until(lambda: len(signal_sender._sender._waiting) == 9, "the other hooks wait")
+    held = [call for call in signal_sender._sender._waiting if call.failure.arguments]
+    gate.open()
+    assert signal_sender.flush_signals(60)
+
+    assert len(held) < 7
+    assert seen == [{"text": make_repeated(SIZE)}] * 10

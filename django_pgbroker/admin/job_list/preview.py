@@ -21,19 +21,19 @@ class ArgumentsPreview(Func):
 
     output_field = JSONField()
     template = f"""
-        CASE WHEN pg_column_size(%(expressions)s) > 32768 THEN NULL
-        WHEN jsonb_typeof(%(expressions)s) = 'object' THEN to_jsonb(ARRAY(
+        CASE WHEN pg_column_size(%(expressions)s) <= 32768 THEN (SELECT to_jsonb(ARRAY(
             SELECT CASE WHEN pg_column_size(value) > 500 THEN jsonb_build_array(key)
                 ELSE jsonb_build_array(key, value::text) END
             FROM (
-                SELECT key, value FROM jsonb_each(%(expressions)s) WHERE key <> '{ENCRYPTED_KEY}'
+                SELECT key, value FROM jsonb_each(whole) WHERE key <> '{ENCRYPTED_KEY}'
                 UNION ALL
-                SELECT key, '"{REDACTED}"' FROM jsonb_each(%(expressions)s -> '{ENCRYPTED_KEY}')
-                WHERE jsonb_typeof(%(expressions)s -> '{ENCRYPTED_KEY}') = 'object'
+                SELECT key, '"{REDACTED}"' FROM jsonb_each(whole -> '{ENCRYPTED_KEY}')
+                WHERE jsonb_typeof(whole -> '{ENCRYPTED_KEY}') = 'object'
             ) AS argument
             WHERE key <> '{TYPES_KEY}' AND octet_length(key) <= 500
             LIMIT {_MAX_ARGUMENTS + 1}
-        )) END
+        )) FROM (SELECT %(expressions)s #> '{{}}' AS whole OFFSET 0) AS decompressed
+        WHERE jsonb_typeof(whole) = 'object') END
     """  # noqa: S608
 
 

@@ -10,6 +10,7 @@ from django.utils import timezone
 from django.utils.translation import gettext as _
 
 from django_pgbroker.admin.actions.forms import MAX_LIST_LENGTH, list_queues, set_choices
+from django_pgbroker.admin.job_forms import MAX_FORM_BYTES, describe_omitted
 from django_pgbroker.admin.schedules.fields import (
     DAY_RULES,
     FIELDSETS,
@@ -101,6 +102,11 @@ class ScheduleForm(ScheduleFields):
         job_type = self.data.get("job") if self.is_bound else self.initial.get("job")
         if job_type and registry.knows(job_type):
             self.fields["arguments"].help_text = _describe_arguments(job_type)
+        self._omitted: dict[str, str] = {}
+        for name in _JSON:
+            if (size := len(self.initial.get(name, "").encode())) > MAX_FORM_BYTES:
+                self._omitted[name] = self.initial.pop(name)
+                self.fields[name].help_text = describe_omitted(size)
 
     @property
     def zones(self) -> list[str]:
@@ -120,6 +126,9 @@ class ScheduleForm(ScheduleFields):
     def clean(self) -> dict[str, Any]:
         """Validate the definition in the same way as when it is stored."""
         given: dict[str, Any] = super().clean() or {}
+        target = "arguments" if given.get("job") else "run_group"
+        if target in self._omitted and given.get(target) == "":
+            given[target] = self._omitted[target]
         for name in _JSON:
             self._read_field(name, _read_json)
         zone = given.get("tz")

@@ -23,6 +23,7 @@ class Table(NamedTuple):
         key: The first column of an index.
         scrubbed: The columns to clear in rows that other jobs, or the audit log, still need.
         is_exported: False for bookkeeping, and for rows that tenants share.
+        large: The columns that can have arguments or results.
     """
 
     name: str
@@ -30,16 +31,17 @@ class Table(NamedTuple):
     key: str = "id"
     scrubbed: tuple[str, ...] = ()
     is_exported: bool = True
+    large: tuple[str, ...] = ()
 
 
 TABLES = {
     table.name: table
     for table in (
         Table("job", Link.JOB),
-        Table("job_payload", Link.JOB, "job_id"),
+        Table("job_payload", Link.JOB, "job_id", large=("arguments",)),
         Table("job_progress", Link.JOB, "job_id"),
-        Table("job_step", Link.JOB, "job_id"),
-        Table("archived_job", Link.JOB),
+        Table("job_step", Link.JOB, "job_id", large=("result",)),
+        Table("archived_job", Link.JOB, large=("arguments", "result")),
         Table("execution", Link.JOB, "job_id"),
         Table("job_log", Link.JOB, "job_id"),
         Table("job_tag", Link.JOB, "job_id"),
@@ -47,10 +49,10 @@ TABLES = {
         Table("job_dependency", Link.JOB, "job_id"),
         Table("job_key", Link.RULE),
         Table("limit_key", Link.RULE, scrubbed=("key",)),
-        Table("signal", Link.RULE),
+        Table("signal", Link.RULE, large=("payload",)),
         Table("run_group", Link.GROUP, scrubbed=("name", "created_by", "reason")),
         Table("run_group_delta", Link.GROUP, "run_group_id", is_exported=False),
-        Table("schedule", Link.RULE),
+        Table("schedule", Link.RULE, large=("definition",)),
         Table("schedule_run", Link.RULE),
         Table("enqueue_count", Link.TENANT),
         Table("error_group_member", Link.TENANT),
@@ -61,7 +63,12 @@ TABLES = {
             scrubbed=("message", "traceback", "note", "mute_reason", "quarantine_reason"),
             is_exported=False,
         ),
-        Table("audit_entry", Link.RULE, scrubbed=("actor", "target", "reason", "before", "after")),
+        Table(
+            "audit_entry",
+            Link.RULE,
+            scrubbed=("actor", "target", "reason", "before", "after"),
+            large=("before", "after"),
+        ),
     )
 }
 

@@ -49,7 +49,9 @@ manage.py pgbroker_signals send paid-order-7 --payload '{"by": "finance"}'
         if options.state != _SENT and options.after is None:
             awaited = list_awaited_signals(options.database)
         if options.state != _AWAITED:
-            sent = list_sent_signals(before=options.after, limit=options.limit, using=options.database)
+            sent = list_sent_signals(
+                before=options.after, limit=options.limit, using=options.database, with_payloads=options.json
+            )
         if options.json:
             write_json(
                 self.stdout,

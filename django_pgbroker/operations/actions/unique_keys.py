@@ -8,6 +8,7 @@ from django_pgbroker.runtime.key_holders import compute_key, lock_and_find_holde
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.job_changes import lock_keys_of_job
 from django_pgbroker.store.job_locks import LockedJob
+from django_pgbroker.store.job_queries import split_jobs
 from django_pgbroker.store.limits.deduplication import find_archived_arguments, release_key, take_keys
 
 
@@ -36,8 +37,12 @@ class RedriveKeys:
         self._keys: dict[int, tuple[JobKey, int, str]] = {}
         if not (unique := [job for job in jobs if is_unique(job)]):
             return
-        payloads = find_archived_arguments(gateway, (job.id for job in unique))
-        keys = {job.id: find_key(job, *payloads[job.id]) for job in unique}
+        by_id = {job.id: job for job in unique}
+        keys = {
+            job_id: find_key(by_id[job_id], *payload)
+            for ids in split_jobs(gateway, [*by_id])
+            for job_id, payload in find_archived_arguments(gateway, ids).items()
+        }
         holders = _lock(gateway, ((keys[job.id], job.tenant) for job in unique))
         # Of several jobs with one key, the newest has the newest arguments.
         for job in sorted(unique, key=lambda job: job.id, reverse=True):

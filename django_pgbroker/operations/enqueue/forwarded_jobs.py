@@ -69,7 +69,7 @@ class ForwardingJob:
 
 def find_forwarding_job(gateway: CallerGateway, job_id: int, found: FoundJob | None = None) -> ForwardingJob | None:
     """Return the job if it is a forwarding job. Pass ``found`` if you have already read it."""
-    found = found or find_job(gateway, job_id)
+    found = found or find_job(gateway, job_id, with_large_result=False)
     target = forwarding_target(found.job_type) if found else None
     return ForwardingJob(gateway, job_id, found, target) if found and target else None
 

@@ -209,9 +209,11 @@ class Erasure:
         return counts
 
     def _scrub_entries(self, ids: list[int]) -> Counts:
-        entries = rows.read(self._gateway, TABLES["audit_entry"], ids)
-        scrubbed = [scrub_entry(entry, self._request.match) for entry in entries]
-        return {"audit_entry": scrubbing.replace_audit_entries(self._gateway, scrubbed)}
+        count = 0
+        for entries in rows.read_batches(self._gateway, TABLES["audit_entry"], ids):
+            scrubbed = [scrub_entry(entry, self._request.match) for entry in entries]
+            count += scrubbing.replace_audit_entries(self._gateway, scrubbed)
+        return {"audit_entry": count}
 
     def _aggregate_errors(self) -> None:
         """Bring the error groups up to date, which would otherwise wait for a worker."""

@@ -148,8 +148,12 @@ class _Records:
                         yield table.name, {table.key: row[table.key], "calls": row["calls"]}
 
     def _read(self, table: Table, batch: Batch) -> Iterator[Record]:
-        found = rows.read(self._gateway, table, batch)
-        jobs = lookup.find_jobs(self._gateway, batch) if found and "arguments" in found[0] else {}
+        for found in rows.read_batches(self._gateway, table, batch):
+            yield from self._convert(table, found, batch)
+
+    def _convert(self, table: Table, found: list[Record], batch: Batch) -> Iterator[Record]:
+        ids = [row[table.key] for row in found]
+        jobs = lookup.find_jobs(self._gateway, ids) if found and "arguments" in found[0] else {}
         for row in found:
             key = row[table.key]
             if "arguments" in row:

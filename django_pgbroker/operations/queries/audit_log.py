@@ -9,7 +9,8 @@ from django.db.models import F, Q, QuerySet
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.validation import read_fingerprint, read_text, write_fingerprint
 from django_pgbroker.models import AuditEntry
-from django_pgbroker.operations.pages import Page, read_page
+from django_pgbroker.models.sizes import without_values
+from django_pgbroker.operations.pages import Page, load_page, read_page
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.hidden_arguments import hide_arguments
 from django_pgbroker.runtime.schedule_secrets import redact_definition
@@ -94,20 +95,31 @@ class AuditQuery:
 
 EVERYTHING = AuditQuery()
 
+_CHANGES = ("before", "after")
+
 
 def read_audit(
-    query: AuditQuery = EVERYTHING, *, before: int | None = None, limit: int = 100, using: str | None = None
+    query: AuditQuery = EVERYTHING,
+    *,
+    before: int | None = None,
+    limit: int = 100,
+    using: str | None = None,
+    with_changes: bool = True,
 ) -> Page:
     """Return one page of ``AuditEntry`` rows, newest first. Pass the previous page's ``next_before`` as ``before``.
 
     Actor, action, source and time have no index. A page filtered by them scans at most 100,000 entries, so it can be
-    short even if more entries match.
+    short even if more entries match. So can a page with large values in ``before`` and ``after``, which are only read
+    ``with_changes``.
     """
     all_entries = AuditEntry.objects.using(using or current_database())
     entries = all_entries.select_related("tenant").filter(**query.columns)
+    entries = without_values(entries, *_CHANGES) if with_changes else entries.defer(*_CHANGES)
     if query.targets:
-        return _read_by_target(entries, query, before, limit)
-    return read_page(all_entries, entries, before=before, limit=limit, is_indexed=not query.columns)
+        page = _read_by_target(entries, query, before, limit)
+    else:
+        page = read_page(all_entries, entries, before=before, limit=limit, is_indexed=not query.columns)
+    return load_page(all_entries, page, *_CHANGES) if with_changes else page
 
 
 def _read_by_target(entries: QuerySet[Any, Any], query: AuditQuery, before: int | None, limit: int) -> Page:

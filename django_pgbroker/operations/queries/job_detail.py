@@ -1,6 +1,7 @@
 """Read everything about one job, live or archived, for its admin page and ``pgbroker_jobs show``."""
 
 import json
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -9,6 +10,7 @@ from typing import Any, NamedTuple
 from django.db.models import Case, QuerySet, When
 
 from django_pgbroker.conf import current_database
+from django_pgbroker.domain.batches import SMALL_BYTES
 from django_pgbroker.domain.credentials import hide_credentials
 from django_pgbroker.domain.errors import JobNotFound
 from django_pgbroker.domain.failures.breakers import BreakerState
@@ -28,6 +30,7 @@ from django_pgbroker.models import ArchivedJob, Breaker, Execution, Job, JobStep
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.jobs import PREFETCHED, PREFETCHED_HELP
 from django_pgbroker.models.managers import with_titles
+from django_pgbroker.models.sizes import EstimatedSize
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.failures.retry_preview import RetryPreview, preview_retries
 from django_pgbroker.operations.limits.overview import LimitWait, read_limit_waits
@@ -62,7 +65,8 @@ class JobDetail:
         progress: The last reported ``done``, ``total`` and ``stage``.
         executions: Newest first.
         last_failure: The newest execution with a traceback.
-        steps: The latest steps, oldest first, and the cursor, which is the step without a name.
+        steps: The latest steps, oldest first, and the cursor, which is the step without a name. A step has no
+            ``result`` unless it ``is_loaded``.
         schedule_id: The schedule of ``occurrence``, unless it has been deleted.
         stack: The newest ``JobLog`` row with a stack.
     """
@@ -143,8 +147,11 @@ def read_job(job_id: int, *, using: str | None = None) -> JobDetail:
     return read_job_detail(find_job(job_id, database), database)
 
 
-def read_job_detail(job: Any, using: str | None = None) -> JobDetail:
-    """Return the details of a job that was read through ``with_job_names()``."""
+def read_job_detail(job: Any, using: str | None = None, *, max_step_bytes: float = math.inf) -> JobDetail:
+    """Return the details of a job that was read through ``with_job_names()``.
+
+    Large results of steps are only read until the cursor and the newer steps have reached ``max_step_bytes``.
+    """
     database = using or current_database()
     payload_row, progress, progress_at = find_payload(job), getattr(job, "progress", None), None
     if isinstance(job, Job) and progress is not None:
@@ -163,7 +170,7 @@ def read_job_detail(job: Any, using: str | None = None) -> JobDetail:
         progress_at=progress_at,
         executions=executions,
         last_failure=last_failure,
-        steps=_read_steps(job.pk, database),
+        steps=_read_steps(job.pk, database, max_step_bytes),
         dependencies=read_dependencies(job.pk, database),
         blockers=_read_blockers(job, database) if job.state == JobState.PARKED else (),
         limit_waits=read_limit_waits(job, database),
@@ -249,10 +256,18 @@ def find_job(job_id: int, database: str) -> Any:
     )
 
 
-def _read_steps(job_id: int, database: str) -> tuple[Any, ...]:
+def _read_steps(job_id: int, database: str, max_bytes: float) -> tuple[Any, ...]:
     cursor_first = Case(When(name="", then=0), default=1)
     rows = JobStep.objects.using(database).filter(job_id=job_id).order_by(cursor_first, "-finished_at", "name")
-    steps = list(rows[: SHOWN_ROWS + 1])
+    steps = list(rows.defer("result").annotate(size=EstimatedSize("result"))[: SHOWN_ROWS + 1])
+    names = []
+    for step in steps:
+        if max_bytes > 0 or step.size <= SMALL_BYTES:
+            names.append(step.name)
+            max_bytes -= step.size
+    results = dict(rows.filter(name__in=names).values_list("name", "result")) if names else {}
+    for step in steps:
+        step.result, step.is_loaded = results.get(step.name), step.name in names
     has_cursor = bool(steps) and not steps[0].name
     return tuple(sorted(steps[: SHOWN_ROWS + has_cursor], key=lambda step: (step.finished_at, step.name)))
 

@@ -13,7 +13,6 @@ from django.db.models import (
     Exists,
     F,
     Func,
-    IntegerField,
     OuterRef,
     Q,
     QuerySet,
@@ -31,6 +30,7 @@ from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, TYPES_KEY
 from django_pgbroker.models import Execution, JobPayload, JobTag, JobType, Queue
 from django_pgbroker.models.index_scan import NO_MATCH, IndexScan
 from django_pgbroker.models.managers import IndexPrefix
+from django_pgbroker.models.sizes import EstimatedSize
 from django_pgbroker.operations.queries.argument_search import ArgumentsMatch
 from django_pgbroker.registry import registry
 
@@ -87,7 +87,7 @@ def from_payload(expression: Any, is_live: bool) -> Any:
 
 
 def arguments_size(is_live: bool) -> Any:
-    return from_payload(Func("arguments", function="pg_column_size", output_field=IntegerField()), is_live)
+    return from_payload(EstimatedSize("arguments"), is_live)
 
 
 def attempts() -> Rows:

@@ -2,12 +2,14 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import Any
 
 from django.db.models import F, OuterRef, QuerySet, Subquery, TextField
 from django.db.models.fields.json import KeyTransform
 from django.db.models.functions import Cast
 
+from django_pgbroker.domain.batches import split_keys
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.internal_headers import FORWARD_HEADER
@@ -15,6 +17,7 @@ from django_pgbroker.domain.redaction import redact
 from django_pgbroker.domain.schedules.spec import read_schedule
 from django_pgbroker.domain.text import abridge
 from django_pgbroker.models import DeadLetter, Job, JobPayload, Schedule
+from django_pgbroker.models.sizes import EstimatedSize
 from django_pgbroker.operations.schedules.occurrences import check_target
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.hidden_arguments import watch_text
@@ -107,8 +110,10 @@ def _read_jobs(alias: str, dead_letters: bool) -> Iterator[tuple[int, str, int, 
             .values_list("pk", "type_name", "version", Cast("arguments", TextField()), "tenant_name", envelope)
         )
         after = 0
-        while batch := list(rows.filter(pk__gt=after)[:_BATCH]):
-            for job_id, name, version, text, tenant, real in batch:
+        sizes = source.using(alias).order_by("pk").values_list("pk", EstimatedSize("arguments"))
+        while batch := list(sizes.filter(pk__gt=after)[:_BATCH]):
+            parts = (rows.filter(pk__gte=ids[0], pk__lte=ids[-1]) for ids in split_keys(batch))
+            for job_id, name, version, text, tenant, real in chain.from_iterable(parts):
                 # Check the job that a forwarding job will create.
                 if real and name and forwarding_target(name) and registry.find(name):
                     yield job_id, real["job_type"], real["version"], text, tenant

@@ -9,8 +9,9 @@ from django_pgbroker.domain.errors import ActionRefused, InvalidOption
 from django_pgbroker.domain.names import DEFAULT_TENANT, suggest
 from django_pgbroker.domain.validation import read_required_text
 from django_pgbroker.models import JobDependency, Signal, Tenant
+from django_pgbroker.models.sizes import without_values
 from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.operations.pages import Page, read_page
+from django_pgbroker.operations.pages import Page, load_page, read_page
 from django_pgbroker.operations.workflows.signals import send_signal
 from django_pgbroker.store.workflows.signals import find_awaited_signals
 
@@ -57,10 +58,15 @@ def is_awaited(name: str, tenant: str, using: str) -> bool:
     return waiting.filter(tenant__name=tenant, signal=read_required_text("The signal name", name)).exists()
 
 
-def list_sent_signals(*, before: int | None = None, limit: int = 100, using: str | None = None) -> Page:
-    """Return one page of ``Signal`` rows, newest first."""
+def list_sent_signals(
+    *, before: int | None = None, limit: int = 100, using: str | None = None, with_payloads: bool = True
+) -> Page:
+    """Return one page of ``Signal`` rows, newest first. Large payloads make it shorter."""
     signals = Signal.objects.using(using or current_database())
-    return read_page(signals, signals.select_related("tenant"), before=before, limit=limit, is_indexed=True)
+    listed = signals.select_related("tenant")
+    listed = without_values(listed, "payload") if with_payloads else listed.defer("payload")
+    page = read_page(signals, listed, before=before, limit=limit, is_indexed=True)
+    return load_page(signals, page, "payload") if with_payloads else page
 
 
 def check_tenant(name: str, using: str | None = None) -> str:

@@ -14,3 +14,8 @@
 -- fragment: value_size
 -- The bytes of the column $1. It is only read if it is compressed.
 pg_column_size(case when pg_column_compression($1) is null then $1 else $1 #> '{}' end)
+
+
+-- fragment: estimated_size
+-- The size of the column $1, or an upper bound if reading it would be slow. models/sizes.py has the same expression.
+coalesce(case when pg_column_size($1) <= 65536 then {{ value_size($1) }} else {{ largest_size($1) }} end, 0)

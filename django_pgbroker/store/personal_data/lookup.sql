@@ -69,7 +69,7 @@ candidate as (
     offset 0
 )
 select (select id from edge), coalesce(json_agg(json_build_array(
-    id, tenant_id, is_internal, case when octet_length(arguments::text) > 100000 then 'true' else arguments end
+    id, tenant_id, is_internal, case when {{ estimated_size(arguments) }} > 8192 then 'true' else arguments end
 )), '[]')::text
 from candidate
 where is_internal or %(keys)s::text[] is null or arguments ?| %(keys)s::text[];

@@ -3,13 +3,17 @@
 import json
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from itertools import batched, chain, groupby
+from operator import itemgetter
 from typing import Any, LiteralString
 
 from psycopg import sql
 
+from django_pgbroker.domain.batches import split_keys
 from django_pgbroker.domain.personal_data.tables import Table
 from django_pgbroker.store.arrays import array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Row
+from django_pgbroker.store.statement import expand
 
 type Record = dict[str, Any]
 
@@ -47,6 +51,11 @@ def snapshot(gateway: CallerGateway) -> Iterator[None]:
 
 def scan(gateway: CallerGateway, table: Table, tenant_id: int | None = None, *columns: str) -> Iterator[Record]:
     """Yield all rows, or those of a tenant, with all or some columns."""
+    if table.large and not columns:
+        keys = (key for key, _ in groupby(scan(gateway, table, tenant_id, table.key), itemgetter(table.key)))
+        for window in batched(keys, WINDOW):
+            yield from read(gateway, table, window)
+        return
     parts: dict[str, sql.Composable] = {
         "start": sql.SQL("true"),
         "columns": sql.SQL(", ").join(map(sql.Identifier, columns)) if columns else sql.SQL("*"),
@@ -76,9 +85,23 @@ def scan(gateway: CallerGateway, table: Table, tenant_id: int | None = None, *co
         parts["start"] = sql.SQL("{} > {}").format(sql.Identifier(table.key), edge)
 
 
-def read(gateway: CallerGateway, table: Table, keys: Iterable[object]) -> list[Record]:
+def read(gateway: CallerGateway, table: Table, keys: Iterable[object]) -> Iterator[Record]:
+    return chain.from_iterable(read_batches(gateway, table, keys))
+
+
+def read_batches(gateway: CallerGateway, table: Table, keys: Iterable[object]) -> Iterator[list[Record]]:
+    """Yield the rows with these keys, one batch of bytes at a time. The rows of one key stay together."""
     query: LiteralString = "select to_json(found)::text from {table} as found where {key} = any ({keys}) order by {key}"
-    return [json.loads(text) for (text,) in _run_on(gateway, table, query, keys=_array(keys))]
+    for batch in split_keys(_measure(gateway, table, keys)) if table.large else [keys]:
+        yield [json.loads(text) for (text,) in _run_on(gateway, table, query, keys=_array(batch))]
+
+
+def _measure(gateway: CallerGateway, table: Table, keys: Iterable[object]) -> list[Row]:
+    size = sql.SQL(" + ").join(sql.SQL(expand(f"{{{{ estimated_size({name}) }}}}")) for name in table.large)
+    query: LiteralString = (
+        "select {key}, sum({size})::bigint from {table} where {key} = any ({keys}) group by 1 order by 1"
+    )
+    return _run_on(gateway, table, query, size=size, keys=_array(keys))
 
 
 def count(gateway: CallerGateway, table: Table, keys: Iterable[object]) -> int:

@@ -7,6 +7,8 @@ from django_pgbroker.domain.payload import FILE_KEY, TYPES_KEY
 from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.hidden_arguments import watch_arguments, watch_text
 from django_pgbroker.runtime.payloads import load_arguments, read_payload
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.limits.deduplication import find_stored_calls
 
 
 def load_watched(job_type: JobType, text: str, version: int | None, tenant: str) -> dict[str, Any]:
@@ -17,3 +19,10 @@ def load_watched(job_type: JobType, text: str, version: int | None, tenant: str)
     if job_type.upcasters or TYPES_KEY in text:
         watch_arguments(arguments)
     return arguments
+
+
+def reload_watched(job_type: JobType, job_id: int, tenant: str, database: str) -> dict[str, Any]:
+    """Like ``load_watched()``, but read the arguments of a live or archived job on this thread's connection."""
+    call = find_stored_calls(CallerGateway(database), [job_id])[job_id]
+    watch_text(call.arguments, job_type.sensitive)
+    return load_watched(job_type, call.arguments, call.version, tenant)

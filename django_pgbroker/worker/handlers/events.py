@@ -21,7 +21,7 @@ from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.registry import Hook, JobType
 from django_pgbroker.runtime.hidden_arguments import find_secrets
 from django_pgbroker.runtime.hold_logging import log_quarantined
-from django_pgbroker.runtime.signal_sender import HookCall, SignalCall, send_later
+from django_pgbroker.runtime.signal_sender import HookCall, SignalCall, has_room_for, send_later
 from django_pgbroker.signals import (
     job_cancelled,
     job_dead,
@@ -31,7 +31,7 @@ from django_pgbroker.signals import (
     job_started,
     job_succeeded,
 )
-from django_pgbroker.worker.handlers.arguments import load_watched
+from django_pgbroker.worker.handlers.arguments import load_watched, reload_watched
 from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.job_log import job_log
 from django_pgbroker.worker.handlers.link import Directory, StopRequests
@@ -143,15 +143,15 @@ def _choose_hooks(result: AttemptResult, claim: ClaimedJob, directory: Directory
 def _make_hook_call(
     option: str, hook: Hook, result: AttemptResult, claim: ClaimedJob, directory: Directory
 ) -> HookCall:
-    job_type = directory.job_types[claim.job_type_id]
-    load = (
-        None
-        if claim.arguments is None
-        else partial(load_watched, job_type, claim.arguments, claim.version, claim.tenant_name)
-    )
+    job_type, load = directory.job_types[claim.job_type_id], None
+    if not has_room_for(len(claim.arguments or "")):
+        load = partial(reload_watched, job_type, claim.id, claim.tenant_name, directory.database)
+        claim = claim._replace(arguments=None)
+    elif claim.arguments is not None:
+        load = partial(load_watched, job_type, claim.arguments, claim.version, claim.tenant_name)
     failure = _describe_failure(result, claim, directory)
     secrets = find_secrets(claim.arguments, job_type.sensitive)
-    return HookCall(option, hook, failure, directory.identify(claim), load, secrets)
+    return HookCall(option, hook, failure, directory.identify(claim), load, secrets, len(claim.arguments or ""))
 
 
 def _describe_failure(result: AttemptResult, claim: ClaimedJob, directory: Directory) -> JobFailure:

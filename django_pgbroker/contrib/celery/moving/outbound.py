@@ -10,7 +10,7 @@ from importlib import import_module
 from typing import Any
 
 from django.db import transaction
-from django.db.models import Count, Exists, F, Func, IntegerField, Max, Min, OuterRef, Q, QuerySet, Subquery, TextField
+from django.db.models import Count, Exists, F, Max, Min, OuterRef, Q, QuerySet, Subquery, TextField
 from django.db.models.functions import Cast
 from django.db.models.lookups import LessThan
 from psycopg.errors import InsufficientPrivilege
@@ -26,6 +26,7 @@ from django_pgbroker.contrib.celery.moving.target import Outgoing, QueueBusy, Ta
 from django_pgbroker.contrib.celery.queues import find_job_queue, load_default_name
 from django_pgbroker.contrib.celery.retries import read_attempt
 from django_pgbroker.contrib.celery.revocations import cancel_for_celery, is_revoked
+from django_pgbroker.domain.batches import SMALL_BYTES
 from django_pgbroker.domain.destinations import Destination
 from django_pgbroker.domain.directives import Discard
 from django_pgbroker.domain.errors import ActionRefused
@@ -39,6 +40,7 @@ from django_pgbroker.maintenance.reclaim import Reclaimer
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.models import DeadLetter, Installation, Job, JobPayload, JobStep, JobType, Queue
 from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.sizes import EstimatedSize
 from django_pgbroker.operations.actions.jobs import cancel_jobs
 from django_pgbroker.operations.enqueue.pipeline import run_pipeline
 from django_pgbroker.runtime.payloads import read_payload
@@ -58,13 +60,10 @@ _IS_QUARANTINED = Q(Exists(_JOB_TYPE.filter(quarantined_at__isnull=False))) | Q(
 )
 
 _ARGUMENTS = Cast("arguments", TextField())
-_STORED_BYTES = Func("arguments", function="pg_column_size", output_field=IntegerField())
 
 _HOOK_SECONDS = 60
 _LISTED_IDS = 10_000
 
-#: Larger arguments are read one at a time. This is their stored size, which can be compressed.
-_SMALL_BYTES = 2_000
 
 #: By database and Celery's queue, the IDs of the jobs that wait for room in that queue.
 type _Postponed = defaultdict[tuple[str, str], list[int]]
@@ -230,7 +229,7 @@ def _read_jobs(alias: str, ids: list[int]) -> list[Any]:
         Job.objects.using(alias)
         .filter(pk__in=ids)
         .annotate(
-            stored=Subquery(_PAYLOAD.filter(LessThan(_STORED_BYTES, _SMALL_BYTES)).values(text=_ARGUMENTS)),
+            stored=Subquery(_PAYLOAD.filter(LessThan(EstimatedSize("arguments"), SMALL_BYTES)).values(text=_ARGUMENTS)),
             retry=Subquery(cursor.values("result")),
             queue_name=F("queue__name"),
             tenant_name=F("tenant__name"),
