@@ -76,7 +76,7 @@ class AuditEntryAdmin(ReadOnlyAdmin):
         if not is_id(term):
             self.message_user(request, str(self.search_help_text), messages.WARNING)
             return queryset.none(), False
-        page = read_audit(AuditQuery(job_id=int(term)), limit=_MAX_SEARCH_RESULTS, with_changes=False)
+        page = read_audit(AuditQuery(job_id=int(term)), limit=_MAX_SEARCH_RESULTS)
         return queryset.filter(pk__in=[entry.pk for entry in page.rows]), False
 
     def get_heading(self, obj: AuditEntry) -> str:
@@ -152,7 +152,7 @@ def audit_sections(request: HttpRequest, **filters: Any) -> list[Section]:
 
     if not request.user.has_perm("django_pgbroker.view_auditentry"):
         return []
-    page = read_audit(AuditQuery(**filters), limit=SHOWN_ENTRIES, with_changes=False)
+    page = read_audit(AuditQuery(**filters), limit=SHOWN_ENTRIES)
     rows = [
         (Link("auditentry", each.pk, each.action), each.actor, each.occurred_at, each.reason, source_label(each.source))
         for each in page.rows

@@ -42,8 +42,7 @@ def list_sections(site: AdminSite, request: HttpRequest, job: Any) -> list[Secti
 def _draw_timeline(detail: JobDetail, renderer: HtmlRenderer, request: HttpRequest) -> Section:
     executions = detail.executions if can_view_executions(request) else ()
     may_view_audit = request.user.has_perm("django_pgbroker.view_auditentry")
-    query = AuditQuery(job_id=detail.job.pk)
-    entries = read_audit(query, limit=SHOWN_ROWS, with_changes=False).rows if may_view_audit else ()
+    entries = read_audit(AuditQuery(job_id=detail.job.pk), limit=SHOWN_ROWS).rows if may_view_audit else ()
     events = [
         {key: renderer.value(value) for key, value in event._asdict().items() if value}
         for event in list_events(detail, executions, entries)

@@ -282,7 +282,11 @@ class Settings:
     poll_min_seconds: float = _setting(0.01, "The minimum interval between polls for jobs.", 0.001, 60)
     poll_max_seconds: float = _setting(5, "The maximum interval between polls for jobs.", 0.01, 3_600)
     prefetch_limit: int = _setting(
-        1000, "The maximum number of jobs a worker claims in advance, beyond those it can run now.", 0, 10_000
+        1000,
+        "The maximum number of jobs a worker claims in advance, beyond those it can run now. It claims fewer if their "
+        "arguments or results exceed about 8 MiB in total.",
+        0,
+        10_000,
     )
     partition_period: str = _setting("week", "The period that one history partition covers: `day`, `week` or `month`.")
     partition_days_ahead: int = _setting(7, "The number of days to create partitions in advance.", 1, 366)

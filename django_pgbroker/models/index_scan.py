@@ -34,8 +34,9 @@ from django_pgbroker.jit import without_jit
 #: The label of a row that doesn't match.
 NO_MATCH = -1
 
-#: A scan stops early if its rows are larger than this on average.
+#: A scan stops early if its rows are larger than this on average, or in total.
 _BYTES_PER_ROW = 500
+_MAX_BYTES = 64 * 1_048_576
 
 # The planner assumes that a LIMIT it can't evaluate keeps a tenth of the rows. That makes it walk the index instead
 # of sorting.
@@ -74,7 +75,7 @@ class IndexScan:
             rows = rows.filter(LessThan(_row(self.key), _row(start)))
         if self.size is not None:
             bytes_read = Coalesce(Window(Sum(self.size), order_by=order, frame=RowRange(end=-1)), 0)
-            label = Case(When(LessThan(bytes_read, self.limit * _BYTES_PER_ROW), then=label))
+            label = Case(When(LessThan(bytes_read, min(self.limit * _BYTES_PER_ROW, _MAX_BYTES)), then=label))
         key = {f"key_{number}": F(name) for number, name in enumerate(self.key)}
         results = [
             "count(label) = count(*) AND count(*) < %(limit)s",

@@ -1,13 +1,9 @@
 """Keyset pagination, which costs the same for every page because it uses neither COUNT nor OFFSET."""
 
 from dataclasses import dataclass
-from operator import attrgetter
 from typing import Any
 
 from django.db.models import Min, QuerySet
-
-from django_pgbroker.domain.batches import split_by_bytes
-from django_pgbroker.models.sizes import load_values
 
 #: A filter without an index scans this many rows per page, so that a rare value cannot cause a full table scan.
 WINDOW_ROWS = 100_000
@@ -62,10 +58,3 @@ def read_page(
     # exists() would drop the ordering and scan the table instead of the index.
     has_more = window_end is not None and bool(all_rows.filter(pk__lt=window_end).order_by(*order).values("pk")[:1])
     return Page(tuple(rows), window_end if has_more else None)
-
-
-def load_page(source: QuerySet[Any, Any], page: Page, *columns: str) -> Page:
-    """Read the columns that ``without_values()`` has left out. The page then ends after one batch of bytes."""
-    batch = next(split_by_bytes(page.rows, attrgetter("value_bytes")), [])
-    next_before = batch[-1].pk if len(batch) < len(page.rows) else page.next_before
-    return Page(tuple(load_values(source, batch, *columns)), next_before)

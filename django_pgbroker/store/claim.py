@@ -115,7 +115,7 @@ def load_large_arguments(gateway: Gateway, claims: Sequence[ClaimedJob], max_byt
     """Return the first claims with their arguments, until those that were not loaded yet have reached ``max_bytes``."""
     ids = [claim.id for claim in claims if claim.arguments == NOT_LOADED]
     params = {"ids": array_of_integers(ids), "bytes": max_bytes}
-    texts = dict(gateway.fetch("load_large_arguments", params)) if ids and max_bytes > 0 else {}
+    texts: dict[int, str | None] = dict(gateway.fetch("load_large_arguments", params)) if ids and max_bytes > 0 else {}
     loaded = []
     for claim in claims:
         if claim.arguments != NOT_LOADED:

@@ -41,7 +41,9 @@ def find_job(gateway: CallerGateway, job_id: int, *, with_large_result: bool = T
 
 def split_jobs(gateway: CallerGateway, ids: Sequence[int]) -> Iterator[list[int]]:
     """Yield the IDs in their order, in batches by the size of the jobs' arguments."""
-    sizes = dict(gateway.fetch("measure_arguments", {"ids": array_of_integers(ids)})) if len(ids) > 1 else {}
+    sizes: dict[int, int] = (
+        dict(gateway.fetch("measure_arguments", {"ids": array_of_integers(ids)})) if len(ids) > 1 else {}
+    )
     return split_keys((job_id, sizes.get(job_id, 0)) for job_id in ids)
 
 

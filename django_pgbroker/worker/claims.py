@@ -221,11 +221,20 @@ class InFlightJobs:
 
     def begin_cycle(self, limit: int) -> list[AttemptResult]:
         """Take up to ``limit`` outcomes and one batch of bytes. Follow with ``end_cycle`` or ``abandon_cycle``."""
-        if self.large_results and self._waiting:
-            limit = len(next(split_by_bytes(self._waiting[:limit], lambda each: len(each.result or ""))))
+        if self._has_large_values and self._waiting:
+            limit = len(next(split_by_bytes(self._waiting[:limit], self._count_written_bytes)))
         self._in_cycle, self._waiting = self._waiting[:limit], self._waiting[limit:]
         self._in_cycle_tokens = frozenset([result.lease_token for result in self._in_cycle])
         return self._in_cycle
+
+    @property
+    def _has_large_values(self) -> bool:
+        return bool(self.large_arguments or self.large_results)
+
+    def _count_written_bytes(self, result: AttemptResult) -> int:
+        """An acknowledgement also copies the job's arguments to the archive."""
+        claim = self._claims.get(result.job_id)
+        return len(result.result or "") + len((claim and claim.arguments) or "")
 
     def abandon_cycle(self) -> None:
         self._retry(self._in_cycle)
@@ -249,10 +258,8 @@ class InFlightJobs:
         busy, stale = report
         done = [result for result in self._in_cycle if result.job_id not in busy] if busy else self._in_cycle
         if busy:
-            # If they went first again, large results would leave no room for the others.
-            self._retry(
-                [result for result in self._in_cycle if result.job_id in busy], go_last=bool(self.large_results)
-            )
+            # If they went first again, large values would leave no room for the others.
+            self._retry([result for result in self._in_cycle if result.job_id in busy], go_last=self._has_large_values)
         if stale:
             self._refuse([result for result in done if result.job_id in stale])
         finished = [(result, self._claims.pop(result.job_id)) for result in done if self._is_current(result)]

@@ -7,7 +7,8 @@ import psycopg
 import pytest
 
 from django_pgbroker import Concurrency, JobState, RateLimit, outbox
-from django_pgbroker.domain.records import NOT_LOADED
+from django_pgbroker.domain.records import NOT_LOADED, AckReport, AttemptResult
+from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from django_pgbroker.runtime import signal_sender
 from django_pgbroker.store import claim as store
@@ -19,6 +20,7 @@ from tests.large_values.values import BATCH, MAKERS, SIZE, make_random, make_rep
 from tests.maintenance.waiting import wait_until
 from tests.outbox.endpoint import serve
 from tests.worker import child_jobs
+from tests.worker.claims import make_claim
 
 pytestmark = pytest.mark.usefixtures("small_batches")
 
@@ -135,6 +137,22 @@ def test_held_results_follow_the_slots(declare, run_until_empty, peaks, is_async
     assert ArchivedJob.objects.filter(result=make_repeated(SIZE)).count() == JOBS
     assert SIZE < peaks["results"] < MAX_HELD
     assert SIZE < peaks["sent"] < BATCH + SIZE
+
+
+def test_a_poll_cycle_archives_one_batch_of_arguments_and_locked_jobs_go_last():
+    in_flight = InFlightJobs()
+    claims = [make_claim(number)._replace(arguments=make_repeated(SIZE)) for number in range(5)]
+    in_flight.add(claims)
+    in_flight.add_arguments(claims)
+    in_flight.accept(AttemptResult(each.id, each.lease_token, Outcome.COMPLETED, JobState.COMPLETED) for each in claims)
+
+    cycles = []
+    for busy in ({0, 1}, (), (), ()):
+        cycles.append([each.job_id for each in in_flight.begin_cycle(100)])
+        in_flight.end_cycle(AckReport(frozenset(busy), frozenset()))
+
+    assert cycles == [[0, 1], [2, 3], [4, 0], [1]]
+    assert in_flight.large_arguments.total_bytes == 0
 
 
 @pytest.mark.slow

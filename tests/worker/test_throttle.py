@@ -5,6 +5,7 @@ from threading import Barrier
 from types import SimpleNamespace
 
 from django_pgbroker.domain.states import Outcome
+from django_pgbroker.worker.claims import InFlightJobs
 from django_pgbroker.worker.fetching.fetcher import Dispatcher, Fetcher
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from django_pgbroker.worker.fetching.throttle import Throttle
@@ -38,7 +39,7 @@ def test_only_a_released_job_returns_its_token():
         dispatcher = Dispatcher.__new__(Dispatcher)
         options = SimpleNamespace(throttles={"job": throttle})
         dispatcher._session = SimpleNamespace(options=options, find_throttle=lambda _, found=throttle: found)
-        dispatcher._start_by = {}
+        dispatcher._start_by, dispatcher._in_flight = {}, InFlightJobs()
         throttle.pay([paid, unpaid], 0.0)
         assert (dispatcher.may_begin(paid), dispatcher.may_begin(unpaid)) == (True, False)
 

@@ -67,7 +67,7 @@ manage.py pgbroker_audit --queue mail --until 2026-11-30T08:00+01:00
             worker_id=options.worker,
             error=options.error,
         )
-        page = read_audit(query, before=options.after, limit=options.limit, using=options.database)
+        page = read_audit(query, before=options.after, limit=options.limit, using=options.database, with_changes=True)
         if options.json:
             entries = [encode_entry(entry) for entry in page.rows]
             write_json(self.stdout, {"entries": entries, "next_after": page.next_before})

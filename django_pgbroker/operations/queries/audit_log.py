@@ -10,7 +10,8 @@ from django_pgbroker.conf import current_database
 from django_pgbroker.domain.validation import read_fingerprint, read_text, write_fingerprint
 from django_pgbroker.models import AuditEntry
 from django_pgbroker.models.sizes import without_values
-from django_pgbroker.operations.pages import Page, load_page, read_page
+from django_pgbroker.operations.page_values import load_page
+from django_pgbroker.operations.pages import Page, read_page
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.hidden_arguments import hide_arguments
 from django_pgbroker.runtime.schedule_secrets import redact_definition
@@ -104,13 +105,13 @@ def read_audit(
     before: int | None = None,
     limit: int = 100,
     using: str | None = None,
-    with_changes: bool = True,
+    with_changes: bool = False,
 ) -> Page:
     """Return one page of ``AuditEntry`` rows, newest first. Pass the previous page's ``next_before`` as ``before``.
 
     Actor, action, source and time have no index. A page filtered by them scans at most 100,000 entries, so it can be
-    short even if more entries match. So can a page with large values in ``before`` and ``after``, which are only read
-    ``with_changes``.
+    short even if more entries match. ``before`` and ``after`` are deferred. ``with_changes`` reads them, and ends
+    the page after one batch of bytes.
     """
     all_entries = AuditEntry.objects.using(using or current_database())
     entries = all_entries.select_related("tenant").filter(**query.columns)

@@ -11,7 +11,8 @@ from django_pgbroker.domain.validation import read_required_text
 from django_pgbroker.models import JobDependency, Signal, Tenant
 from django_pgbroker.models.sizes import without_values
 from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.operations.pages import Page, load_page, read_page
+from django_pgbroker.operations.page_values import load_page
+from django_pgbroker.operations.pages import Page, read_page
 from django_pgbroker.operations.workflows.signals import send_signal
 from django_pgbroker.store.workflows.signals import find_awaited_signals
 
