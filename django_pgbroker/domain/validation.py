@@ -97,14 +97,14 @@ def read_time(name: str, value: Any) -> datetime:
     """Return an aware datetime in UTC. It must be at most 100 years in the future."""
     if not isinstance(value, datetime):
         raise InvalidOption(f"{name} must be a datetime, got {show_value(value)}.")
-    value = ProjectTime.localize(value)
-    if value.utcoffset() is None:
+    time = ProjectTime.localize(value)
+    if time.utcoffset() is None:
         raise InvalidOption(
             f"{name} must be an aware datetime, but {value.isoformat()} has no time zone. Use "
             "django.utils.timezone.make_aware()."
         )
     try:
-        utc = value.astimezone(UTC)
+        utc = time.astimezone(UTC)
         is_in_range = utc <= datetime.now(UTC) + MAX_DELAY
     except OverflowError:
         is_in_range = False
