@@ -97,6 +97,10 @@ DIFFERENCES = {
         "Only a task's page hid the values that its repr leaves out. They are now redacted everywhere.": [
             "admin/test_celery_tasks.py::test_the_next_steps_are_shown_with_their_own_reprs",
         ],
+        "A long transaction slowed down other sessions, unless a setting was changed. That setting is removed.": [
+            "enqueue_options/test_savepoints.py::test_a_refusal_stores_nothing_and_leaves_the_transaction_usable",
+            "enqueue_options/test_savepoints.py::test_the_setting_decides_whether_plain_calls_use_savepoints",
+        ],
         "A move took queues that the project doesn't name.": [
             "celery_broker/test_moving.py::test_redis_queues_are_found_but_those_of_others_stay",
         ],
