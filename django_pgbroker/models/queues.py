@@ -62,6 +62,7 @@ class JobType(models.Model):
     death_count = models.IntegerField(default=0)
     deaths_since = UTCDateTimeField(null=True, blank=True)
     enqueue_rules = models.JSONField(null=True, blank=True)
+    enqueue_defaults = models.JSONField(null=True, blank=True)
 
     objects = BrokerManager()
 

@@ -14,10 +14,8 @@ from django_pgbroker.domain.errors import PgbrokerError
 #: Serialization failure, deadlock and lock not available. Retrying the transaction may succeed.
 _CONFLICTS = frozenset({"40001", "40P01", "55P03"})
 _LOCKED = "55P03"
-#: Undefined table, function, type or schema.
-_NOT_MIGRATED = frozenset({"42P01", "42883", "42704", "3F000"})
-#: Undefined column, or a row that has more fields than its type.
-_OLDER_SCHEMA = frozenset({"42703", "42846"})
+#: Undefined table, function, type, schema or column, or a row that has more fields than its type.
+_NOT_MIGRATED = frozenset({"42P01", "42883", "42704", "3F000", "42703", "42846"})
 #: The current transaction is aborted.
 _ABORTED = "25P02"
 
@@ -85,7 +83,7 @@ def is_lock_timeout(error: BaseException) -> bool:
 
 
 def is_not_migrated(error: BaseException) -> bool:
-    """Return whether a pgbroker table, function or type is missing."""
+    """Return whether a pgbroker table, column, function or type is missing."""
     return find_sqlstate(error) in _NOT_MIGRATED
 
 
@@ -106,7 +104,7 @@ def wrap_database_error(error: DatabaseError | InterfaceError, purpose: str) -> 
         )
     if sqlstate in _CONFLICTS:
         return EnqueueConflict.of(error, f"{text}\nRoll back and retry the transaction.")
-    if is_not_migrated(error) or sqlstate in _OLDER_SCHEMA:
+    if is_not_migrated(error):
         latest = max(path.stem for path in (Path(__file__).parents[1] / "migrations").glob("[0-9]*.py*"))
         return BrokerDatabaseError.of(
             error,

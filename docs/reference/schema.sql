@@ -33,7 +33,7 @@ CREATE FUNCTION pgbroker.clock()
  STABLE PARALLEL SAFE
 AS $function$ select statement_timestamp() $function$;
 REVOKE ALL ON FUNCTION pgbroker.clock() FROM PUBLIC;
-COMMENT ON FUNCTION pgbroker.clock() IS 'django_pgbroker migration 37';
+COMMENT ON FUNCTION pgbroker.clock() IS 'django_pgbroker migration 38';
 
 -- One row for each unfinished job, with its state and lease. This is the most frequently written table.
 CREATE TABLE pgbroker.job (
@@ -183,6 +183,7 @@ CREATE TABLE pgbroker.job_type (
     death_count integer NOT NULL DEFAULT 0,
     deaths_since timestamp with time zone,
     enqueue_rules jsonb,
+    enqueue_defaults jsonb,
     CONSTRAINT job_type_name_key UNIQUE (name),
     CONSTRAINT job_type_pkey PRIMARY KEY (id),
     CONSTRAINT job_type_name_check CHECK (length(name) >= 1 AND length(name) <= 200)
@@ -828,30 +829,85 @@ CREATE TABLE pgbroker.celery_message (
 );
 
 -- Enqueues a job for a SQL producer.
-CREATE FUNCTION pgbroker.enqueue(job_type text, arguments jsonb DEFAULT '{}'::jsonb, queue text DEFAULT 'default'::text, priority bigint DEFAULT 0, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, max_attempts bigint DEFAULT 3, timeout_seconds bigint DEFAULT 300, tenant text DEFAULT 'default'::text, correlation_id text DEFAULT NULL::text, created_by text DEFAULT NULL::text, version bigint DEFAULT 1)
+CREATE FUNCTION pgbroker.enqueue(job_type text, arguments jsonb DEFAULT '{}'::jsonb, queue text DEFAULT NULL::text, priority bigint DEFAULT NULL::bigint, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, max_attempts bigint DEFAULT NULL::bigint, timeout_seconds bigint DEFAULT NULL::bigint, tenant text DEFAULT 'default'::text, correlation_id text DEFAULT NULL::text, created_by text DEFAULT NULL::text, version bigint DEFAULT NULL::bigint)
  RETURNS bigint
  LANGUAGE plpgsql
 AS $function$
 declare
+    rules jsonb;
+    defaults jsonb;
+    longest_timeout bigint;
+    max_bytes bigint;
+    stored_text text := arguments::text;
     problem text := case
-        when jsonb_typeof(arguments) is distinct from 'object' then 'arguments must be a JSON object.'
-        when (priority between -100 and 100) is not true then 'priority must be between -100 and 100.'
-        when not isfinite(run_at) or run_at > pgbroker.clock() + interval '100 years'
-            then 'run_at must be at most 100 years in the future.'
-        when (max_attempts between 1 and 1000) is not true then 'max_attempts must be between 1 and 1,000.'
-        when (timeout_seconds between 1 and 2592000) is not true then 'timeout_seconds must be between 1 and 2,592,000.'
-        when length(correlation_id) not between 1 and 200 then 'correlation_id must have 1 to 200 characters.'
-        when length(created_by) not between 1 and 200 then 'created_by must have 1 to 200 characters.'
-        when (version between 1 and 32767) is not true then 'version must be between 1 and 32,767.'
+        when length(left(job_type, 201)) > 200 then 'job_type must have at most 200 characters.'
+        when length(left(queue, 101)) > 100 then 'queue must have at most 100 characters.'
+        when length(left(tenant, 101)) > 100 then 'tenant must have at most 100 characters.'
     end;
-    rules jsonb := (select enqueue_rules from pgbroker.job_type as known where known.name = enqueue.job_type);
-    skipped text[] := array(select jsonb_array_elements_text(rules -> 'skipped'));
+    skipped text[];
     key_parts text[];
     sequence_key text;
+    headers jsonb;
     new_job_id bigint;
 begin
     if problem is not null then
         raise invalid_parameter_value using message = problem;
+    end if;
+    select enqueue_rules, enqueue_defaults into rules, defaults
+    from pgbroker.job_type as known
+    where known.name = enqueue.job_type;
+    -- The default settings, for a job type whose own values have not been stored yet.
+    defaults := coalesce(defaults, '{
+        "queue": "default", "priority": 0, "max_attempts": 10, "timeout_seconds": 300, "version": 1,
+        "longest_timeout": 2592000, "max_bytes": 16777216, "max_header_bytes": 65536
+    }');
+    if queue is null then
+        queue := coalesce(
+            defaults -> 'tenant_queues' ->> left(encode(sha256(convert_to(tenant, 'UTF8')), 'hex'), 16),
+            defaults ->> 'queue'
+        );
+    end if;
+    priority := coalesce(priority, (defaults ->> 'priority')::bigint);
+    max_attempts := coalesce(max_attempts, (defaults ->> 'max_attempts')::bigint);
+    timeout_seconds := coalesce(timeout_seconds, (defaults ->> 'timeout_seconds')::bigint);
+    version := coalesce(version, (defaults ->> 'version')::bigint);
+    longest_timeout := defaults ->> 'longest_timeout';
+    max_bytes := defaults ->> 'max_bytes';
+    headers := defaults -> 'headers';
+    skipped := array(select jsonb_array_elements_text(rules -> 'skipped'));
+    problem := case
+        when jsonb_typeof(arguments) is distinct from 'object' then 'arguments must be a JSON object.'
+        -- Python measures JSON without the space that jsonb prints after each comma and colon.
+        when octet_length(stored_text) > max_bytes and (
+            octet_length(stored_text) > max_bytes * 1.5
+            or octet_length(replace(replace(stored_text, ', ', ','), '": ', '":')) > max_bytes
+        ) then format(
+            'arguments must have at most %s bytes of JSON. Store the data elsewhere and pass a reference to it.',
+            to_char(max_bytes, 'FM999,999,999')
+        )
+        when arguments @? 'strict $.**{100} ? (@.type() == "object" || @.type() == "array")'
+            then 'arguments must be nested at most 100 levels deep.'
+        when octet_length(stored_text) > 4200 and jsonb_path_exists(
+            arguments, 'strict $.** ? (@.abs() >= $most)', jsonb_build_object('most', 2::numeric ^ 14000), true
+        ) then 'arguments must have no number of more than 14,000 bits.'
+        when (priority between -100 and 100) is not true then 'priority must be between -100 and 100.'
+        when not isfinite(run_at) or run_at > pgbroker.clock() + interval '100 years'
+            then 'run_at must be at most 100 years in the future.'
+        when max_attempts not between 1 and 1000 then 'max_attempts must be between 1 and 1,000.'
+        when timeout_seconds not between 1 and longest_timeout
+            then format('timeout_seconds must be between 1 and %s.', to_char(longest_timeout, 'FM999,999,999'))
+        when length(left(correlation_id, 201)) not between 1 and 200
+            then 'correlation_id must have 1 to 200 characters.'
+        when length(left(created_by, 201)) not between 1 and 200 then 'created_by must have 1 to 200 characters.'
+        when version not between 1 and 32767 then 'version must be between 1 and 32,767.'
+    end;
+    if problem is not null then
+        raise invalid_parameter_value using message = problem;
+    end if;
+    if defaults -> 'other_databases' ? queue then
+        raise undefined_object using
+            message = format('Queue %L is in the database %L.', queue, defaults -> 'other_databases' ->> queue),
+            hint = 'Connect to that database.';
     end if;
     if rules ? 'sequence' then
         -- A part is null unless Python is certain to write the same text. See KeyTemplate.render().
@@ -877,6 +933,13 @@ begin
             );
         else
             sequence_key := format(rules #>> '{sequence, pattern}', variadic key_parts);
+            headers := coalesce(headers, '{}') || jsonb_build_object('pgbroker.sequence', sequence_key);
+            if octet_length(headers::text) > (defaults ->> 'max_header_bytes')::bigint then
+                raise invalid_parameter_value using message = format(
+                    'sequence_key must have less than %s bytes. Use shorter arguments in the key.',
+                    to_char((defaults ->> 'max_header_bytes')::bigint, 'FM999,999,999')
+                );
+            end if;
         end if;
     end if;
     if arguments ?| array(select jsonb_array_elements_text(rules -> 'sensitive')) then
@@ -885,7 +948,7 @@ begin
     -- A tenant that the caller can't see is reported as unknown below.
     if rules ? 'quota_owner' and exists (select from pgbroker.tenant as known where known.name = enqueue.tenant) then
         if has_function_privilege('pgbroker.charge_quotas(text, text, text, bigint)', 'execute') then
-            perform pgbroker.charge_quotas(rules ->> 'quota_owner', queue, tenant, octet_length(arguments::text));
+            perform pgbroker.charge_quotas(rules ->> 'quota_owner', queue, tenant, octet_length(stored_text));
         else
             raise warning using
                 errcode = '01PB1',
@@ -900,7 +963,7 @@ begin
             'correlation_id', correlation_id, 'created_by', created_by, 'unmet', 0
         ),
         arguments,
-        case when sequence_key is not null then jsonb_build_object('pgbroker.sequence', sequence_key) end
+        headers
     );
     if new_job_id is null then
         raise undefined_object using
@@ -913,6 +976,16 @@ begin
             end,
             hint = 'Declare job types and queues in the Django project and run `manage.py migrate`. '
                 'A tenant exists once the project has enqueued a job for it.';
+    end if;
+    if defaults ? 'tags' then
+        skipped := array_remove(skipped, 'tags');
+        if has_table_privilege('pgbroker.job_tag', 'insert') then
+            insert into pgbroker.job_tag (job_id, tenant_id, tag)
+            select new_job_id, (select id from pgbroker.tenant as known where known.name = enqueue.tenant), listed
+            from jsonb_array_elements_text(defaults -> 'tags') as listed;
+        else
+            skipped := skipped || format('tags (run: GRANT INSERT ON pgbroker.job_tag TO %I)', current_user);
+        end if;
     end if;
     if cardinality(skipped) > 0 then
         raise warning using

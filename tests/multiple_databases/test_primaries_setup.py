@@ -208,6 +208,15 @@ def test_a_debounce_counts_from_the_enqueue(declare):
         assert len(run_jobs()) == 1
 
 
+def test_sql_refuses_a_job_whose_queue_is_in_another_database(report, settings):
+    settings.PGBROKER = {**MAPPED, "QUEUES": {"default": {}, "reports": {"concurrency": 1}}}
+    for alias in ("default", "jobs"):
+        prepare_database(alias)
+    connections["jobs"].cursor().execute("select pgbroker.enqueue('tests.report')")
+    with pytest.raises(DatabaseError, match="'jobs'"):
+        connections["default"].cursor().execute("select pgbroker.enqueue('tests.report')")
+
+
 def test_each_database_gets_the_quotas_for_sql_producers(settings):
     settings.PGBROKER = {**MAPPED, "QUEUES": {"default": {}, "reports": {"max_pending": 1}}}
     name = broker.job("tests.by_sql")(lambda: None).name

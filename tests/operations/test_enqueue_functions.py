@@ -26,7 +26,7 @@ def test_the_function_that_enqueue_calls_has_the_current_definition_of_inserting
 @pytest.mark.parametrize(
     ("call", "options"),
     [
-        ("", {"max_attempts": 3}),
+        ("", {}),
         (
             ", queue => 'mail', priority => 5, run_at => '2090-01-01Z', max_attempts => 9, timeout_seconds => 7, "
             "tenant => 'acme', correlation_id => 'c', created_by => 'billing'",
@@ -62,7 +62,7 @@ def test_the_public_function_stores_the_same_job_as_python(observer, call, optio
         ("'tests.add', null", "22023", "arguments"),
         ("'tests.add', priority => 101", "22023", "priority"),
         ("'tests.add', run_at => 'infinity'", "22023", "run_at"),
-        ("'tests.add', max_attempts => null", "22023", "max_attempts"),
+        ("'tests.add', max_attempts => 0", "22023", "max_attempts"),
         ("'tests.add', timeout_seconds => 0", "22023", "timeout_seconds"),
         ("'tests.add', correlation_id => ''", "22023", "correlation_id"),
         ("'tests.add', created_by => repeat('x', 201)", "22023", "created_by"),

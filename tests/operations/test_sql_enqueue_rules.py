@@ -126,8 +126,8 @@ def test_a_key_that_python_could_write_differently_is_skipped(client, ordered):
 def test_the_key_of_an_older_version_is_skipped(client, declare, deploy):
     declare("tests.new", sequence_key="{n}", version=2, upcasters={1: lambda old: {"n": old["n"] * 100}})(lambda n: n)
     deploy()
-    assert sequence_of(client.enqueue("tests.new", {"n": 1}, ", version => 2")) is not None
-    assert sequence_of(client.enqueue("tests.new", {"n": 1})) is None
+    assert sequence_of(client.enqueue("tests.new", {"n": 1})) is not None
+    assert sequence_of(client.enqueue("tests.new", {"n": 1}, ", version => 1")) is None
     assert client.has_warned("sequence_key", "version")
 
 
@@ -142,7 +142,7 @@ def test_jobs_from_both_producers_run_in_order(client, declare, deploy):
 
 
 @pytest.mark.parametrize(
-    "options", [{"unique": True}, {"debounce": broker.Debounce(5)}, {"sensitive": ["card"]}, {"tags": ["a"]}], ids=min
+    "options", [{"unique": True}, {"debounce": broker.Debounce(5)}, {"sensitive": ["card"]}], ids=min
 )
 def test_a_skipped_option_is_named_until_it_is_removed(client, declare, deploy, options):
     declare("tests.pay", **options)(lambda card: None)

@@ -408,7 +408,7 @@ def test_a_worker_follows_a_rename_and_an_upcaster(roles, declare, run_until_emp
 def test_a_sql_producer_gets_the_quotas_without_seeing_other_tenants(roles, declare, settings, run_until_empty):
     quotas = {"max_pending": 5, "max_bytes": 99, "enqueue_rate": broker.RateLimit(1, per=600)}
     settings.PGBROKER = {**QUICK, "TENANCY": True, "TENANTS": {"*": quotas}}
-    job = declare("tests.work")(lambda: None)
+    job = declare("tests.work", tags=["billing"])(lambda: None)
     with tenant("globex"):
         job.enqueue()
     run_sql("insert into pgbroker.tenant (name) values ('acme')")
@@ -420,6 +420,7 @@ def test_a_sql_producer_gets_the_quotas_without_seeing_other_tenants(roles, decl
         with client.transaction():
             client.execute(enqueue, ["acme"])
             assert client.execute("select name from pgbroker.tenant").fetchall() == [("acme",)]
+            assert client.execute("select tag from pgbroker.job_tag").fetchall() == [("billing",)]
         for name, sqlstate in [("acme", "PB002"), ("globex", "42704")]:
             with pytest.raises(psycopg.Error) as raised:
                 client.execute(enqueue, [name])

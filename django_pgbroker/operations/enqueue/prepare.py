@@ -9,8 +9,8 @@ from typing import Any
 
 from django.core.signals import setting_changed
 
-from django_pgbroker.conf import Settings, get_settings, is_configured
-from django_pgbroker.conf.declarations import MAX_ATOMIC_SECONDS, MAX_ATTEMPTS, MAX_TIMEOUT_SECONDS
+from django_pgbroker.conf import Settings, get_settings
+from django_pgbroker.conf.declarations import MAX_ATTEMPTS
 from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, UnknownQueue
 from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.failures.stored_policy import write_retry
@@ -24,12 +24,11 @@ from django_pgbroker.domain.internal_headers import (
 )
 from django_pgbroker.domain.job_spec import JobSpec, NewJob
 from django_pgbroker.domain.limits.deduplication import JobKey, hash_request, make_idempotency_key
-from django_pgbroker.domain.names import INTERNAL_JOB_TYPES, check_queue_name, find_route, suggest
+from django_pgbroker.domain.names import INTERNAL_JOB_TYPES, check_queue_name, suggest
 from django_pgbroker.domain.options import NO_OPTIONS, JobOptions, read_tags, resolve_priority
 from django_pgbroker.domain.payload import encode_arguments
 from django_pgbroker.domain.validation import (
     NOT_GIVEN,
-    Duration,
     TimeSpec,
     read_duration,
     read_integer,
@@ -43,6 +42,13 @@ from django_pgbroker.operations.enqueue.routing import choose_connection
 from django_pgbroker.plugins import capture_headers
 from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.clocks import HeldTime
+from django_pgbroker.runtime.job_defaults import (
+    default_max_attempts,
+    default_priority,
+    default_queue,
+    default_timeout,
+    longest_timeout,
+)
 from django_pgbroker.runtime.key_holders import describe_request
 from django_pgbroker.runtime.payloads import dump_arguments, find_small_limit
 from django_pgbroker.runtime.running_job import find_parent_id, inherit
@@ -162,6 +168,9 @@ setting_changed.connect(_clear_defaults)
 def resolve_options(job_type: JobType, options: JobOptions, settings: Settings) -> JobSpec:
     """Return a job's stored options: the caller's, then the job type's, then those in the settings."""
     tenant = choose_tenant(options.tenant)
+    priority = default_priority(job_type, settings) if options.priority is None else options.priority
+    max_attempts = default_max_attempts(job_type, settings) if options.max_attempts is None else options.max_attempts
+    timeout = default_timeout(job_type, settings) if options.timeout is None else options.timeout
     return JobSpec(
         queue=_resolve_queue(
             job_type, settings.tenant(tenant).queue if options.queue is None else options.queue, settings
@@ -169,14 +178,9 @@ def resolve_options(job_type: JobType, options: JobOptions, settings: Settings) 
         job_type=job_type.name,
         tenant=tenant,
         version=job_type.version,
-        priority=_resolve_priority(job_type, options.priority, settings),
-        max_attempts=read_integer(
-            "max_attempts",
-            _first(options.max_attempts, job_type.max_attempts, settings.default_max_attempts),
-            1,
-            MAX_ATTEMPTS,
-        ),
-        timeout_seconds=_resolve_timeout(job_type, options.timeout, settings),
+        priority=resolve_priority(priority, settings.priority_levels),
+        max_attempts=read_integer("max_attempts", max_attempts, 1, MAX_ATTEMPTS),
+        timeout_seconds=read_seconds("timeout", timeout, 1, longest_timeout(job_type)),
         available=_debounce(job_type, options, _resolve_start(options)),
         expires=read_time_spec("expires", options.expires),
         deadline=read_time_spec("deadline", options.deadline),
@@ -185,30 +189,13 @@ def resolve_options(job_type: JobType, options: JobOptions, settings: Settings) 
     )
 
 
-def _resolve_timeout(job_type: JobType, requested: Duration | None, settings: Settings) -> int:
-    maximum, default = MAX_TIMEOUT_SECONDS, settings.default_timeout_seconds
-    if job_type.is_atomic:
-        maximum, default = MAX_ATOMIC_SECONDS, settings.atomic_timeout_seconds
-    elif hasattr(job_type.handler, "task_declaration") and not is_configured("DEFAULT_TIMEOUT_SECONDS"):
-        default = MAX_TIMEOUT_SECONDS  # Django gives its tasks no time limit.
-    return read_seconds("timeout", _first(requested, job_type.timeout_seconds, default), 1, maximum)
-
-
 def _resolve_queue(job_type: JobType, requested: str | None, settings: Settings) -> str:
-    routed = next((name for name in job_type.names if name in settings.routes), job_type.name)
-    queue = check_queue_name(
-        _first(requested, find_route(routed, settings.routes), job_type.queue, settings.default_queue)
-    )
+    queue = check_queue_name(default_queue(job_type, settings) if requested is None else requested)
     if settings.queues is not None and queue not in settings.queues:
         raise UnknownQueue(
             f"The queue {queue!r} is not declared in PGBROKER['QUEUES']. {suggest(queue, settings.queues)}".rstrip()
         )
     return queue
-
-
-def _resolve_priority(job_type: JobType, requested: int | str | None, settings: Settings) -> int:
-    declared = settings.default_priority if job_type.priority is None else job_type.priority
-    return resolve_priority(declared if requested is None else requested, settings.priority_levels)
 
 
 def _resolve_start(options: JobOptions) -> TimeSpec:
@@ -231,10 +218,3 @@ def _debounce(job_type: JobType, options: JobOptions, start: TimeSpec) -> TimeSp
                 f"({wait:g}s), or the job could never run."
             )
     return start._replace(seconds=max(wait, start.seconds or 0))
-
-
-def _first[T](*candidates: T | None) -> T:
-    for candidate in candidates:
-        if candidate is not None:
-            return candidate
-    raise LookupError("The last candidate must not be None.")

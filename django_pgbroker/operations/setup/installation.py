@@ -123,7 +123,7 @@ def _sync_limits(alias: str) -> None:
     try:
         sync_limits(alias)
     except DatabaseError as error:
-        # After migrating backwards, the tables do not exist.
+        # After migrating backwards, tables or columns do not exist.
         if not is_not_migrated(error):
             raise
 

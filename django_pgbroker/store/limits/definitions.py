@@ -102,11 +102,15 @@ def _list_targets(limit: Limit) -> tuple[str, ...]:
 
 
 def store_enqueue_rules(
-    gateway: CallerGateway, owner: str, quotas: Iterable[Quota], rules: Mapping[str, Mapping[str, Any] | None]
+    gateway: CallerGateway,
+    owner: str,
+    quotas: Iterable[Quota],
+    rules: Mapping[str, Mapping[str, Any] | None],
+    defaults: Mapping[str, Mapping[str, Any]],
 ) -> None:
-    """Replace the quotas of ``owner`` and the rules of these job types. Nothing is locked unless they have changed."""
+    """Replace the quotas of ``owner`` and the values of these job types. Nothing is locked unless they changed."""
     rows = [each._asdict() | {"is_large": is_large_quota(each.kind, each.maximum)} for each in quotas]
-    params = {"owner": owner, "quotas": write_json(rows), "rules": write_json(rules)}
+    params = {"owner": owner, "quotas": write_json(rows), "rules": write_json(rules), "defaults": write_json(defaults)}
     with gateway.all_or_nothing(read_committed=True):
         if gateway.fetch("has_changed_enqueue_rules", params)[0][0]:
             lock_limits(gateway)

@@ -251,15 +251,16 @@ from jsonb_populate_recordset(null::pgbroker.enqueue_quota, %(quotas)s::jsonb)
 
 
 -- fragment: job_types_with_changed_rules
--- The IDs of the job types whose stored rules differ from "rules", an object by name.
+-- The IDs of the job types whose stored values differ from "rules" or "defaults". Both are objects by name.
 select id
 from pgbroker.job_type
 where %(rules)s::jsonb -> name <> coalesce(enqueue_rules, 'null')
+   or %(defaults)s::jsonb -> name <> coalesce(enqueue_defaults, 'null')
 
 
 -- name: has_changed_enqueue_rules
--- purpose: check whether the stored quotas or rules differ from the declared ones
--- params:  owner text, quotas jsonb, rules jsonb
+-- purpose: check whether the stored quotas, rules or defaults differ from the declared ones
+-- params:  owner text, quotas jsonb, rules jsonb, defaults jsonb
 -- returns: one boolean
 -- moves:
 -- locks:   none
@@ -297,14 +298,14 @@ insert into pgbroker.enqueue_quota (owner, kind, name, maximum, per_seconds, is_
 
 
 -- name: set_enqueue_rules
--- purpose: store the rules of job types
--- params:  rules jsonb
+-- purpose: store the rules and defaults of job types
+-- params:  rules jsonb, defaults jsonb
 -- returns: nothing
 -- moves:
 -- locks:   the changed rows of job_type, in ID order
 -- index:   job_type_pkey
 update pgbroker.job_type
-set enqueue_rules = nullif(%(rules)s::jsonb -> name, 'null')
+set enqueue_rules = nullif(%(rules)s::jsonb -> name, 'null'), enqueue_defaults = %(defaults)s::jsonb -> name
 where id = any (array(
     {{ job_types_with_changed_rules }}
     order by id
