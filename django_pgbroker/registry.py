@@ -502,11 +502,12 @@ class Registry:
         try:
             return self._by_name.get(name) or self._load(is_required=True)[name]
         except KeyError:
+            shown = show_value(name, 250)
             if errors := _import_errors.get():
-                raise UnknownJobType(f"Unknown job type {name!r}. {explain_import_error(errors[0])}") from None
+                raise UnknownJobType(f"Unknown job type {shown}. {explain_import_error(errors[0])}") from None
             hint = f"{suggest(name, self._by_name)} ".lstrip()
             raise UnknownJobType(
-                f"Unknown job type {name!r}. {hint}By default, job types are loaded from the jobs.py module of each "
+                f"Unknown job type {shown}. {hint}By default, job types are loaded from the jobs.py module of each "
                 "installed app. If it is defined elsewhere, such as in tasks.py, add that module to "
                 "PGBROKER['JOB_MODULES']."
             ) from None

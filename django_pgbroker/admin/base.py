@@ -5,6 +5,7 @@ collected while it was empty, a join would scan all of it for each row of the pa
 """
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, override
 
 from django.contrib import admin, messages
@@ -12,7 +13,7 @@ from django.contrib.admin import AdminSite, ShowFacets
 from django.db.models import Model, QuerySet
 from django.forms import Media
 from django.http import HttpRequest, HttpResponse
-from django.urls import URLPattern
+from django.urls import URLPattern, reverse
 from django.utils.text import capfirst
 from django.utils.translation import gettext_lazy as _
 
@@ -20,6 +21,7 @@ from django_pgbroker.admin.access import Viewer, can_access, in_user_tenants, us
 from django_pgbroker.admin.databases import follow_searched_id, in_selected_database, read_from_replica, under_database
 from django_pgbroker.admin.display import NOTHING, is_id
 from django_pgbroker.admin.import_errors import tolerate_import_errors
+from django_pgbroker.admin.long_input import refuse_long_input
 from django_pgbroker.admin.navigation import NAVIGATION_MEDIA, related_pages, theme_media, title_of
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.admin.sites import extend_site
@@ -83,11 +85,14 @@ class ReadOnlyAdmin(_ModelAdmin):
         """Wrap the views here, because django-admin-extra-buttons 2.2.0 skips ``get_urls()`` in other base classes."""
         extend_site(self.admin_site)
         urls = super().urls
+        list_name = f"admin:{self.opts.app_label}_{self.opts.model_name}_changelist"
+        list_url = partial(reverse, list_name, current_app=self.admin_site.name)
         for url in urls:
             if str(getattr(url, "name", "")).endswith("_changelist"):
                 url.callback = read_from_replica(url.callback)
             if isinstance(url, URLPattern):
-                view = in_user_tenants(self.admin_site, tolerate_import_errors(url.callback))
+                view = refuse_long_input(self.admin_site, url.callback, list_url)
+                view = in_user_tenants(self.admin_site, tolerate_import_errors(view))
                 url.callback = in_selected_database(self.admin_site, self.model, view)
         return [*(under_database(url) for url in urls if isinstance(url, URLPattern)), *urls]
 

@@ -9,6 +9,7 @@ from typing import Any, Self
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.names import check_job_type_name, check_queue_name, check_tenant_name, suggest
 from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.text import bounded_str
 from django_pgbroker.domain.validation import (
     make_fields_plain,
     plain,
@@ -125,7 +126,7 @@ class JobFilter:
         known = [each.name for each in fields(cls)]
         for name in value:
             if name not in known:
-                raise InvalidOption(f"Unknown filter {name!r}. {suggest(name, known)}".rstrip())
+                raise InvalidOption(f"Unknown filter {show_value(name)}. {suggest(name, known)}".rstrip())
         times = {name: datetime.fromisoformat(value[name]) for name in _TIMES if name in value}
         return cls(**{**value, **times})
 
@@ -141,6 +142,6 @@ def _read_states(given: object) -> tuple[str, ...]:
 def read_state(label: str) -> JobState:
     """Return the job state with this name, or raise ``InvalidOption``."""
     labels = {state.label: state for state in JobState}
-    if label not in labels:
-        raise InvalidOption(f"Unknown job state {label!r}. {suggest(str(label), labels)}")
+    if not isinstance(label, str) or label not in labels:
+        raise InvalidOption(f"Unknown job state {show_value(label)}. {suggest(bounded_str(label), labels)}")
     return labels[label]

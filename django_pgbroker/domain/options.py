@@ -154,7 +154,7 @@ def resolve_priority(priority: int | str, levels: Mapping[str, int]) -> int:
     if isinstance(priority, str):
         if priority not in levels:
             raise InvalidOption(
-                f"priority {priority!r} is not defined in PGBROKER['PRIORITY_LEVELS']. "
+                f"priority {show_value(priority)} is not defined in PGBROKER['PRIORITY_LEVELS']. "
                 f"{suggest(priority, levels)}".rstrip()
             )
         return levels[priority]

@@ -13,6 +13,9 @@ REDACTED = "[redacted]"
 #: A shorter text matches almost any message, and the gaps would give it away.
 MIN_SECRET_LENGTH = 3
 
+#: ``redact()`` keeps only this many characters at each end of a text, which is more than any stored text has.
+KEPT_PER_END = 100_000
+
 _SECRET_OPTION = re.compile("pass|secret|token|key|jaas|credential|oauth|connection_string", re.IGNORECASE)
 
 
@@ -52,19 +55,30 @@ class Secrets:
         return self._texts
 
     def redact(self, text: str) -> str:
-        if not (texts := self.list_texts()):
-            return text
+        return self._redact_part(text, 0, len(text)) if self else text
+
+    def redact_ends(self, text: str) -> str:
+        """Like ``redact()``, but cut the middle out of a huge text, so that the work doesn't depend on its length."""
+        # Without the margin, the result would be cut again each time that it is redacted.
+        if len(text) <= 3 * KEPT_PER_END or not self:
+            return self.redact(text)
+        first = self._redact_part(text, 0, KEPT_PER_END)
+        last = self._redact_part(text, len(text) - KEPT_PER_END, len(text))
+        return f"{first} … [{len(text):,} characters in all] … {last}"
+
+    def _redact_part(self, text: str, position: int, stop: int) -> str:
+        """Return ``text[position:stop]`` without the secrets, including those that it only has a part of."""
         if (forms := self._forms) is None:
-            long = (each for each in texts if len(each) >= MIN_SECRET_LENGTH)
+            long = (each for each in self.list_texts() if len(each) >= MIN_SECRET_LENGTH)
             forms = self._forms = {REDACTED, *(form for each in long for form in _list_forms(each))}
         # Matches can overlap, so replacing them one by one would leave parts of a value.
-        spans = sorted(span for form in forms if form in text for span in _find_spans(form, text))
-        pieces, position = [], 0
+        spans = sorted(span for form in forms for span in _find_spans(form, text, position, stop))
+        pieces: list[str] = []
         for start, end in spans:
-            if start >= position:
+            if start >= position or not pieces:
                 pieces += [text[position:start], REDACTED]
             position = max(position, end)
-        return "".join(pieces) + text[position:]
+        return "".join(pieces) + text[position:stop]
 
     def redact_json(self, value: Any) -> Any:
         """Redact the strings in JSON, apart from its keys."""
@@ -79,9 +93,9 @@ active_secrets: ContextVar[Secrets | None] = ContextVar("pgbroker_secrets", defa
 
 
 def redact(text: str) -> str:
-    """Remove the active secrets. Call this before you truncate or escape a text."""
+    """Remove the active secrets. Call this before you truncate or escape a text. A huge text may lose its middle."""
     secrets = active_secrets.get()
-    return text if secrets is None else secrets.redact(text)
+    return text if secrets is None else secrets.redact_ends(text)
 
 
 def find_secret_options(value: object, name: str = "") -> Iterator[str]:
@@ -96,10 +110,15 @@ def find_secret_options(value: object, name: str = "") -> Iterator[str]:
         yield value if isinstance(value, str) else value.decode(errors="replace")
 
 
-def _find_spans(form: str, text: str) -> Iterator[tuple[int, int]]:
-    end = 0
-    while (start := text.find(form, end)) >= 0:
+def _find_spans(form: str, text: str, first: int, stop: int) -> Iterator[tuple[int, int]]:
+    """Yield spans that cover every occurrence of ``form`` that reaches into ``text[first:stop]``."""
+    reach = len(form) - 1
+    start = text.find(form, max(first - reach, 0), stop + reach)
+    while start >= 0:
         yield start, (end := start + len(form))
+        # A value such as 4242424242424242 can overlap itself.
+        overlapping = text.rfind(form, start + 1, min(end, stop) + reach)
+        start = overlapping if overlapping >= 0 else text.find(form, end, stop + reach)
 
 
 def _list_forms(text: str) -> set[str]:

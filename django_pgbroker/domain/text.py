@@ -73,7 +73,7 @@ class _Outline(reprlib.Repr):
     def repr_instance(self, value: object, level: int) -> str:
         """Name the type only, because the default calls ``repr()`` before it truncates."""
         if type(value) is bytes:
-            return f"{value[: self.maxstring]!r}..."
+            return f"<{len(value):,} bytes>"  # Their start could end in the middle of a secret.
         return repr(value) if value is None or type(value) in (bool, float) else f"<{type(value).__name__}>"
 
 

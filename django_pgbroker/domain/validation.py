@@ -6,9 +6,11 @@ invalid one, with ``name`` in the message.
 
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta, tzinfo
 from enum import StrEnum
 from typing import Any, NamedTuple
+from uuid import UUID
 
 from django_pgbroker.domain.errors import InvalidOption, InvalidSchedule, show_value
 
@@ -17,6 +19,8 @@ type TimeOrDuration = datetime | timedelta | float
 
 MAX_DELAY = timedelta(days=36_525)
 MAX_TEXT_LENGTH = 200
+#: For a key that is only stored as a hash, and can be a URL or a document.
+MAX_KEY_LENGTH = 65_536
 
 #: The largest ID that the database can assign to a job, a worker or any other row.
 MAX_ID = 2**63 - 1
@@ -166,6 +170,14 @@ def read_required_text(name: str, value: Any) -> str:
     return text
 
 
+def read_long_key(name: str, value: str | int | UUID) -> str:
+    """Return the text of a key that is only stored as a hash."""
+    with suppress(ValueError):  # The integer has more digits than Python will format.
+        if len(text := str(plain(value))) <= MAX_KEY_LENGTH:
+            return text
+    raise InvalidOption(f"{name} must have at most {MAX_KEY_LENGTH:,} characters. Pass a hash of the value instead.")
+
+
 def parse_id(value: int | str) -> int | None:
     """Return the ID for an integer or for text such as ``7`` or ``#7``, or ``None`` if it can't be an ID."""
     if isinstance(value, int):
@@ -183,7 +195,7 @@ def split_result_id(text: str) -> tuple[int | None, str | None]:
 
 def remove_result_key(text: str) -> str:
     """Return the job's ID if an operator has entered the ID of a Django task, and any other text as it is."""
-    return re.sub(r"(?<=[0-9])-[0-9a-f]{32}\Z", "", text)
+    return text[:-33] if re.fullmatch(r"[0-9]-[0-9a-f]{32}", text[-34:]) else text
 
 
 def read_handle_id(kind: str, value: Any) -> int:

@@ -3,11 +3,13 @@
 from typing import Any
 
 from django.conf import settings
+from django.core.exceptions import RequestDataTooBig
 from django.http import HttpRequest
 
-from django_pgbroker.domain.payload import MAX_PAYLOAD_BYTES, read_json
+from django_pgbroker.domain.payload import read_json
 from django_pgbroker.domain.validation import parse_id
 from django_pgbroker.http.responses import RequestError
+from django_pgbroker.operations.enqueue.input_limit import find_input_limit
 
 
 def read_content(request: HttpRequest) -> bytes:
@@ -39,8 +41,10 @@ def parse_object(content: bytes) -> dict[str, Any]:
 def _check_content(request: HttpRequest, length: int) -> None:
     if length and request.content_type != "application/json":
         raise RequestError("unsupported_media_type")
-    if length > (settings.DATA_UPLOAD_MAX_MEMORY_SIZE or MAX_PAYLOAD_BYTES):
-        raise RequestError("payload_too_large")
+    if length > (settings.DATA_UPLOAD_MAX_MEMORY_SIZE or length):
+        raise RequestDataTooBig
+    if length > (limit := find_input_limit()):
+        raise RequestError("payload_too_large", f"A body can have at most {limit:,} bytes.")
 
 
 def _has_hidden_body(request: HttpRequest) -> bool:

@@ -5,6 +5,7 @@ from functools import wraps
 from math import ceil
 from typing import Any
 
+from django.conf import settings
 from django.core.exceptions import PermissionDenied, RequestDataTooBig
 from django.db import Error, InterfaceError, OperationalError, connections, transaction
 from django.http import Http404, HttpRequest, HttpResponse, JsonResponse
@@ -13,7 +14,7 @@ from django.views.decorators.csrf import csrf_exempt
 from django.views.decorators.debug import sensitive_variables
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.errors import ActionRefused, NotPermitted, PgbrokerError
+from django_pgbroker.domain.errors import ActionRefused, NotPermitted, PayloadTooLarge, PgbrokerError
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.registry import registry
 
@@ -107,12 +108,24 @@ def describe_progress(progress: Progress | None) -> dict[str, Any] | None:
 def _describe_error(error: Exception) -> HttpResponse:
     code = _find_code(error)
     status, message = ERRORS[code]
-    if isinstance(error, RequestError) and error.detail:
-        message = f"{message} {error.detail}"
+    if detail := _find_detail(error):
+        message = f"{message} {detail}"
     response = JsonResponse({"error": {"code": code, "message": message or str(error)}}, status=status)
     if status in (429, 503):
         response["Retry-After"] = ceil(getattr(error, "retry_after", None) or _RETRY_SECONDS)
     return response
+
+
+def _find_detail(error: Exception) -> str:
+    """Name the limit that a request exceeded, so that its sender knows what to ask the server's owner for."""
+    match error:
+        case RequestError():
+            return error.detail
+        case RequestDataTooBig() if limit := settings.DATA_UPLOAD_MAX_MEMORY_SIZE:
+            return f"The server's DATA_UPLOAD_MAX_MEMORY_SIZE limits a body to {limit:,} bytes."
+        case PayloadTooLarge():
+            return str(error)
+    return ""
 
 
 def _find_code(error: Exception) -> str:

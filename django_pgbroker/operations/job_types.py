@@ -14,7 +14,13 @@ from django_pgbroker.conf.declarations import (
     MAX_SNOOZES,
     MAX_TIMEOUT_SECONDS,
 )
-from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments, InvalidPayload, prefixing_errors
+from django_pgbroker.domain.errors import (
+    ConfigurationError,
+    InvalidArguments,
+    InvalidPayload,
+    prefixing_errors,
+    show_value,
+)
 from django_pgbroker.domain.executor_kinds import ExecutorKind, read_executor
 from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.failures.breakers import CircuitBreaker, read_breaker
@@ -190,7 +196,7 @@ def job(
     """
     if not isinstance(name, str):
         raise ConfigurationError(
-            f'The first argument of @job must be a name, such as @job("shop.send_receipt"), got {name!r}.'
+            f'The first argument of @job must be a name, such as @job("shop.send_receipt"), got {show_value(name)}.'
         )
     for unknown_option in unknown:
         raise ConfigurationError(f"Job type {name!r}: {describe_unknown(unknown_option, DECLARED_OPTIONS)}")
@@ -301,7 +307,7 @@ def _read_count(option: str, value: int | None, low: int, high: int) -> int | No
 
 def _read_atomic(name: str, value: object, timeout_seconds: int | None) -> bool:
     if not isinstance(value, bool):
-        raise ConfigurationError(f"Job type {name!r}: atomic must be True or False, got {value!r}.")
+        raise ConfigurationError(f"Job type {name!r}: atomic must be True or False, got {show_value(value)}.")
     if value and timeout_seconds is not None and timeout_seconds > MAX_ATOMIC_SECONDS:
         raise ConfigurationError(
             f"Job type {name!r}: timeout must be at most {MAX_ATOMIC_SECONDS:,} seconds with atomic=True, got "
@@ -320,7 +326,7 @@ def _read_sql_timeout(option: str, value: Duration | None) -> float | None:
     if not is_number or not _MIN_SQL_TIMEOUT_SECONDS <= seconds <= MAX_TIMEOUT_SECONDS:
         raise ConfigurationError(
             f"{option} must be a timedelta or a number of seconds between "
-            f"{_MIN_SQL_TIMEOUT_SECONDS} and {MAX_TIMEOUT_SECONDS:,}, got {value!r}."
+            f"{_MIN_SQL_TIMEOUT_SECONDS} and {MAX_TIMEOUT_SECONDS:,}, got {show_value(value)}."
         )
     return seconds
 

@@ -22,6 +22,10 @@ _join_steps = lazy_function("django_pgbroker.operations.workflows.canvas.join_st
 class Chainable:
     """A step of a workflow: ``a | b`` is ``chain(a, b)``."""
 
+    #: The number of steps, including this one, and the levels of steps below it.
+    _size = 1
+    _depth = 0
+
     @staticmethod
     def make_chain(first: Any, then: Any) -> Any:
         return _join_steps(first, then)

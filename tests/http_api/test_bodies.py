@@ -221,3 +221,22 @@ def test_code_gets_a_warning_for_a_nested_value_that_enqueue_accepts(taking, fun
 
     stored = JobPayload.objects.last().arguments if is_job else Schedule.objects.latest("pk").definition["arguments"]
     assert stored == {"value": [1, None]}
+
+
+def test_a_large_body_works_or_its_error_names_the_limit(declare, settings):
+    declare("tests.any")(lambda **values: None)
+    configure(settings, "any")
+
+    def send(size):
+        response = call("POST", "enqueue/tests.any", {"arguments": {"text": "x" * size}})
+        return response.status_code, response.json().get("error", {}).get("message")
+
+    assert send(2_000_000) == (201, None)
+    status, message = send(3_000_000)
+    assert (status, "DATA_UPLOAD_MAX_MEMORY_SIZE" in message) == (413, True)
+
+    settings.DATA_UPLOAD_MAX_MEMORY_SIZE = None
+    assert send(3_000_000) == (201, None)
+    for size, limit in [(2**24, 2**24), (3 * 2**24, 3 * 2**24)]:
+        status, message = send(size)
+        assert (status, f"{limit:,}" in message) == (413, True)

@@ -242,7 +242,7 @@ def test_bad_requests_get_json_errors_and_enqueue_nothing(declare, settings):
             {"arguments": {"a\0": 1}},
             *map(nested, (r'"\u0000"', r'"\ud800"', "1e999", "[" * 900 + "]" * 900)),
         ],
-        "payload_too_large": [{"arguments": {"a": "x" * 70_000}}, " " * 500_001],
+        "payload_too_large": [" " * 500_001],
     }
     for code, bodies in cases.items():
         for body in bodies:

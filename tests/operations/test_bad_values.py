@@ -43,8 +43,6 @@ def test_options(name):
     }
     calls["group tenant"] = lambda: cancel_group("nightly", tenant=value, actor="test", reason="test")
     del calls["using"]
-    if isinstance(value, str):
-        del calls["idempotency_key"]  # It is hashed, so it can have any length.
 
     for option, call in calls.items():
         with pytest.raises(PgbrokerError) as raised:

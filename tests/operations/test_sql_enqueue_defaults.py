@@ -129,7 +129,7 @@ def test_a_login_from_before_the_migration_gets_the_defaults(client, declare, de
         pytest.param(lambda bits: ["x", 1 - 2**bits], MAX_INTEGER_BITS, {}, id="integer"),
     ],
 )
-def test_both_producers_have_the_same_limit(client, declare, deploy, make, most, values):
+def test_both_producers_have_the_same_limit(client, declare, deploy, *, make, most, values):
     take = declare("tests.take")(lambda value: None)
     deploy(**values)
     for size in (most, most + 1):

@@ -186,7 +186,7 @@ class JobChangeList(KeysetChangeList):
     def _find(self) -> Batch:
         if not self.search:
             return self.finder.find(self.cursor)
-        if len(self.search.terms) > MAX_TERMS or len(self.query) > MAX_SEARCH_LENGTH:
+        if len(self.search.terms) > MAX_TERMS:
             message = _("Search for at most %(terms)s words and %(length)s characters. Put a phrase in quotes.")
             messages.error(self.request, message % {"terms": MAX_TERMS, "length": format_count(MAX_SEARCH_LENGTH)})
             return Batch()

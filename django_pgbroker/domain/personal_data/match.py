@@ -16,12 +16,15 @@ from django_pgbroker.domain.job_search import CONSTANTS, NUMBER, argument_paths
 from django_pgbroker.domain.typed.serialization import split_types
 
 ERASED = "[erased]"
+MAX_MATCH_LENGTH = 10_000
 
 
 class Match:
     """An argument and its value, such as ``user_id=42`` or ``customer.email=ada@example.com``."""
 
     def __init__(self, text: str) -> None:
+        if len(text) > MAX_MATCH_LENGTH:
+            raise InvalidOption(f"A match can have at most {MAX_MATCH_LENGTH:,} characters. Match a shorter argument.")
         key, _, value = text.partition("=")
         if len(value) > 1 and value[0] == value[-1] and value[0] in "\"'":
             value = value[1:-1]

@@ -9,7 +9,7 @@ from typing import Any
 from django_pgbroker.domain.errors import InvalidOption, InvalidSchedule, PgbrokerError, show_value
 from django_pgbroker.domain.names import INTERNAL_JOB_TYPES, check_job_type_name, check_queue_name, suggest
 from django_pgbroker.domain.options import JobOptions, describe_unknown, read_tags
-from django_pgbroker.domain.payload import ENCRYPTED_KEY, TYPES_KEY, encode_arguments
+from django_pgbroker.domain.payload import DEFAULT_LIMIT_BYTES, ENCRYPTED_KEY, TYPES_KEY, encode_arguments
 from django_pgbroker.domain.typed.serialization import encode
 from django_pgbroker.domain.validation import MAX_TEXT_LENGTH, plain, read_integer, read_required_text, read_seconds
 from django_pgbroker.domain.workflows.completion import Completion, at_least, read_completion, share
@@ -22,7 +22,6 @@ _DURATIONS = ("timeout", "expires", "deadline")
 #: The keys of a job definition.
 JOB_OPTIONS = ("job", "arguments", "queue", "priority", "max_attempts", *_DURATIONS, "tags")
 
-_MAX_ARGUMENT_BYTES = 1_000_000
 MAX_JOB_SECONDS = 366 * 86_400
 MAX_ATTEMPTS = 1_000
 
@@ -110,9 +109,9 @@ def _read_arguments(given: object) -> dict[str, Any]:
     if not isinstance(given, Mapping):
         raise InvalidOption(f"arguments must be a dict of the handler's arguments, got {type(given).__name__}.")
     if TYPES_KEY in given or ENCRYPTED_KEY in given:  # They are already in the stored form.
-        text = encode_arguments(given, _MAX_ARGUMENT_BYTES)
+        text = encode_arguments(given)
     else:
-        text = encode(dict(given), "arguments", _MAX_ARGUMENT_BYTES)
+        text = encode(dict(given), "arguments", DEFAULT_LIMIT_BYTES)
     stored: dict[str, Any] = json.loads(text)
     return stored
 
@@ -172,7 +171,17 @@ def read_template(given: object) -> GroupTemplate:
             f"The run group has {len(jobs):,} jobs, but the limit is {MAX_JOBS}. Enqueue additional jobs from a "
             "handler.",
         )
-    members = {each.name: each for each in (_read_member(name, value) for name, value in jobs.items())}
+    members, size = {}, 0
+    for name, value in jobs.items():
+        member = _read_member(name, value)
+        members[member.name] = member
+        size += len(encode_arguments(member.job.arguments).encode())
+        if size > DEFAULT_LIMIT_BYTES:
+            raise InvalidSchedule(
+                _GROUP_FIELD,
+                f"The arguments of the run group's jobs can have at most {DEFAULT_LIMIT_BYTES:,} bytes together. Store "
+                "the data elsewhere and pass a reference to it.",
+            )
     return GroupTemplate(
         _sort_by_dependencies(members),
         _read_completion(options.get("completion", "all")),

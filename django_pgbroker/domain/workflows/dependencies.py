@@ -1,8 +1,9 @@
 """Validate the ``depends_on``, ``group``, ``name`` and ``key`` options, and convert dependencies to graph edges."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from enum import IntEnum
+from itertools import islice
 from typing import Any, NamedTuple
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
@@ -20,6 +21,8 @@ from django_pgbroker.domain.workflows.dependency_states import Callback, OnFailu
 
 #: The maximum number of dependencies per job. For more, depend on a run group.
 MAX_EDGES = 1_000
+#: The maximum number of items in ``depends_on``, which can repeat a dependency.
+MAX_ITEMS = 50_000
 
 
 class TargetKind(IntEnum):
@@ -36,6 +39,8 @@ class TargetKind(IntEnum):
 
 _BY_ID = frozenset({TargetKind.JOB, TargetKind.GROUP})
 _MAY_BE_DEFERRED = frozenset({TargetKind.MEMBER, TargetKind.KEY, TargetKind.GROUP_NAME})
+
+_MAX_REFERENCE_KEYS = 3
 
 #: The forms of a dict reference, for error messages.
 _REFERENCES = (
@@ -178,16 +183,18 @@ def read_dependencies(depends_on: object) -> tuple[Edge, ...]:
     """Return the distinct edges for one ``depends_on`` item or a list of them, or raise ``InvalidOption``."""
     if depends_on is None:
         return ()
-    items: Iterable[object] = depends_on if isinstance(depends_on, list | tuple | set | frozenset) else [depends_on]
+    items: Collection[object] = depends_on if isinstance(depends_on, list | tuple | set | frozenset) else [depends_on]
     # Handles with different aliases stay separate until it is known whether the aliases are the same database.
-    edges = tuple(dict.fromkeys(read_edge(item) for item in items))
+    edges: dict[Edge, None] = {}
+    for item in items:
+        edges[read_edge(item)] = None
+        if len(edges) > MAX_EDGES or len(items) > MAX_ITEMS:
+            raise InvalidOption(
+                f"depends_on has {len(items):,} items, but the limit is {MAX_EDGES:,}. Put those jobs in a "
+                "run_group() and depend on the group."
+            )
     deduplicate_edges(edges)
-    if len(edges) > MAX_EDGES:
-        raise InvalidOption(
-            f"depends_on has {len(edges):,} items, but the limit is {MAX_EDGES:,}. Put those jobs in a run_group() "
-            "and depend on the group."
-        )
-    return edges
+    return tuple(edges)
 
 
 def deduplicate_edges(edges: Iterable[Edge]) -> tuple[Edge, ...]:
@@ -239,7 +246,7 @@ def _read_target(target: object) -> tuple[Target, TimeOrDuration | None]:
 
 
 def _read_reference(reference: Mapping[Any, Any]) -> tuple[Target, TimeOrDuration | None]:
-    match {str(plain(name)): value for name, value in reference.items()}:
+    match {str(plain(name)): value for name, value in islice(reference.items(), _MAX_REFERENCE_KEYS + 1)}:
         case {"kind": "job", "id": job_id, **rest} if not rest:
             return Target(TargetKind.JOB, _read_id("id in depends_on", job_id)), None
         case {"kind": "job", "key": key, **rest} if not rest:
@@ -255,7 +262,7 @@ def _read_reference(reference: Mapping[Any, Any]) -> tuple[Target, TimeOrDuratio
         case {"kind": "signal", "name": name, **rest} if rest.keys() <= {"deadline"}:
             signal = Target(TargetKind.SIGNAL, name=read_required_text("name in depends_on", name))
             return signal, rest.get("deadline")
-    raise InvalidOption(f"Invalid reference {show_value(dict(reference))} in depends_on. Use {_REFERENCES}.")
+    raise InvalidOption(f"Invalid reference {show_value(reference)} in depends_on. Use {_REFERENCES}.")
 
 
 def read_failure_policy(given: object) -> OnFailure:

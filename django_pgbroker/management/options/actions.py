@@ -12,11 +12,16 @@ from django.core.management.base import CommandParser
 from django_pgbroker.domain.action_types import Action, Kind, Parameter
 from django_pgbroker.domain.payload import read_json
 from django_pgbroker.management.options.common import TIME_HELP, parse_time_or_duration
+from django_pgbroker.operations.enqueue.input_limit import find_input_limit
 
 
 def _read_stdin() -> str:
     """Read stdin as UTF-8, which JSON uses regardless of the locale."""
-    return sys.stdin.buffer.read().decode("utf-8-sig") if hasattr(sys.stdin, "buffer") else sys.stdin.read()
+    limit = find_input_limit()
+    data: bytes | str = getattr(sys.stdin, "buffer", sys.stdin).read(limit + 1)
+    if len(data) > limit:
+        raise ArgumentTypeError(f"stdin has more than {limit:,} bytes. Pass a reference to the data instead.")
+    return data if isinstance(data, str) else data.decode("utf-8-sig")
 
 
 def _read_json(text: str) -> Any:

@@ -11,7 +11,7 @@ from django.core.signals import setting_changed
 
 from django_pgbroker.conf import Settings, get_settings
 from django_pgbroker.conf.declarations import MAX_ATTEMPTS
-from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, UnknownQueue
+from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, PayloadTooLarge, UnknownQueue
 from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.failures.stored_policy import write_retry
 from django_pgbroker.domain.internal_headers import (
@@ -147,9 +147,15 @@ def _collect_headers(settings: Settings, retry: RetryPolicy | None, own: Mapping
     if retry is not None:
         headers[RETRY_HEADER] = write_retry(retry)
     headers |= own
+    limit = find_small_limit(settings)
     try:
-        return encode_arguments(headers, find_small_limit(settings)) if headers else None
+        return encode_arguments(headers, limit) if headers else None
     except InvalidPayload as error:
+        if len(own.get(SEQUENCE_HEADER, "").encode()) > limit // 2 and isinstance(error, PayloadTooLarge):
+            raise InvalidPayload(
+                "sequence_key",
+                f"The key and the other headers exceed {limit:,} bytes. Use shorter arguments in the key.",
+            ) from None
         raise InvalidPayload(error.path.replace("arguments", place, 1), error.hint) from None
 
 

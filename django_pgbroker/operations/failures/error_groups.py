@@ -19,7 +19,7 @@ from django_pgbroker.domain.validation import read_fingerprint, write_fingerprin
 from django_pgbroker.operations.actions.job_selection import check_names
 from django_pgbroker.operations.actions.runner import performing
 from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
-from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.databases import check_alias, open_caller_gateway
 from django_pgbroker.operations.pages import WINDOW_ROWS, Page
 from django_pgbroker.runtime.db.notifier import notify_breakers_on_commit
 from django_pgbroker.store.failures import error_groups
@@ -106,7 +106,7 @@ def find_error(fingerprint: int | str, *, using: str | None = None) -> ErrorDeta
         ErrorGroupNotFound: No error group has this fingerprint.
     """
     number = read_fingerprint(fingerprint)
-    database = using or current_database()
+    database = check_alias(using or current_database())
     group = _groups(database, deferred=()).filter(pk=number).first()
     if group is None:
         raise ErrorGroupNotFound(_describe_missing(number, database))

@@ -31,6 +31,9 @@ from django_pgbroker.store.limits import definitions
 from django_pgbroker.store.limits.usage import StoredLimit, find_limit_targets, find_limits
 from django_pgbroker.store.names import Names, find_missing_names
 
+#: More than a job type's name and a key template have together.
+MAX_NAME_LENGTH = 1_000
+
 type _Stored = Mapping[LimitKind, StoredLimit]
 
 
@@ -128,8 +131,10 @@ def reset_limit(
 
 def check_limit_name(name: object) -> None:
     """Raise ``InvalidOption`` if no limit can have this name."""
-    if not (isinstance(name, str) and name and name.isprintable()):
-        raise InvalidOption(f"The name of a limit must be printable text, got {show_value(name)}.")
+    if not (isinstance(name, str) and 0 < len(name) <= MAX_NAME_LENGTH and name.isprintable()):
+        raise InvalidOption(
+            f"The name of a limit must have 1 to {MAX_NAME_LENGTH:,} printable characters, got {show_value(name)}."
+        )
 
 
 def queue_or_tenant(name: str) -> dict[str, str]:

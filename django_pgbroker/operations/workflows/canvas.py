@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
-from itertools import groupby
+from itertools import groupby, islice
 from typing import Any, Never
 from uuid import uuid4
 
@@ -34,6 +34,11 @@ type Step = Signature | Chain | Group | Chord
 #: The job or run group that the next step depends on.
 type Tail = JobHandle | RunGroupHandle
 
+#: The jobs, chains, groups and chords of one workflow. A step counts each time that it appears.
+MAX_STEPS = 1_000_000
+#: A workflow is stored recursively, with up to three of Python's 1,000 frames for each level.
+MAX_NESTING = 250
+
 #: The arguments of ``run_group()`` that ``group()`` accepts.
 _CALLBACKS = ("on_completed", "on_failed", "on_ended")
 _GROUP_OPTIONS = ("completion", "parent", "fails_when_empty", "tenant", "created_by")
@@ -50,6 +55,9 @@ class Chain(Chainable):
 
     steps: tuple[Step, ...]
     on_failure: str = "cancel"
+
+    def __post_init__(self) -> None:
+        _measure(self, self.steps)
 
     def enqueue(self, *, using: str | None = None) -> Tail:
         """Enqueue all steps atomically and return the handle of the last one.
@@ -85,6 +93,9 @@ class Group(Chainable):
     on_failure: str | None = None
     options: tuple[tuple[str, Any], ...] = ()
 
+    def __post_init__(self) -> None:
+        _measure(self, self.steps)
+
     def enqueue(self, *, using: str | None = None) -> RunGroupHandle:
         """Enqueue all steps atomically in a sealed run group and return its handle.
 
@@ -116,6 +127,9 @@ class Chord(Chainable):
     header: Group
     body: Signature
     on_failure: str = "cancel"
+
+    def __post_init__(self) -> None:
+        _measure(self, (self.header, self.body))
 
     def enqueue(self, *, using: str | None = None) -> JobHandle:
         """Enqueue all steps atomically and return the handle of the body.
@@ -260,16 +274,37 @@ def _is_step_list(value: object) -> bool:
 
 
 def _read_steps(shape: str, values: Sequence[Any]) -> tuple[Step, ...]:
-    steps = []
-    for step in values[0] if len(values) == 1 and _is_step_list(values[0]) else values:
+    steps = tuple(islice(values[0] if len(values) == 1 and _is_step_list(values[0]) else values, MAX_STEPS))
+    _check_size(1 + len(steps))
+    for step in steps:
         if not isinstance(step, Signature | Chain | Group | Chord):
             raise InvalidOption(
                 f"Each step of {shape}() must be a signature, such as handler.s(...), or a chain, group or chord, got "
                 f"{show_step(step)}."
             )
         reject_deduplication(step, f"a step of {shape}()")
-        steps.append(step)
-    return tuple(steps)
+    return steps
+
+
+def _measure(workflow: Chainable, parts: Sequence[Step]) -> None:
+    """Check and record a workflow's size and depth. Those of its parts are known, so a shared one is never expanded."""
+    size = 1 + sum(part._size for part in parts)
+    depth = 1 + max((part._depth for part in parts), default=0)
+    _check_size(size)
+    if depth > MAX_NESTING:
+        raise InvalidOption(
+            f"A workflow can be nested at most {MAX_NESTING} levels deep. Pass the steps to one chain() or group() as "
+            "a list."
+        )
+    vars(workflow).update(_size=size, _depth=depth)
+
+
+def _check_size(size: int) -> None:
+    if size > MAX_STEPS:
+        raise InvalidOption(
+            f"A workflow can have at most {MAX_STEPS:,} jobs, chains, groups and chords. Use open_group() to add jobs "
+            "in batches."
+        )
 
 
 def _list_queues(step: Step, tenant: str | None) -> Iterator[str]:

@@ -3,7 +3,7 @@
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import GroupNotFound, InvalidOption, show_value
 from django_pgbroker.domain.names import check_tenant_name
-from django_pgbroker.domain.validation import parse_id, read_text
+from django_pgbroker.domain.validation import MAX_TEXT_LENGTH, parse_id, read_text
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.queries import FoundGroup, find_run_groups
@@ -22,7 +22,8 @@ def resolve_group(gateway: CallerGateway, reference: int | str, tenant: str | No
     """
     if isinstance(reference, bool) or not isinstance(reference, int | str):
         raise InvalidOption(f"Expected a run group ID or name, got {show_value(reference)}.")
-    if tenant and not issubclass(type(tenant), str):  # Any string is looked up, and may raise GroupNotFound.
+    # Any short string is looked up, and may raise GroupNotFound.
+    if tenant and not (issubclass(type(tenant), str) and len(tenant) <= MAX_TEXT_LENGTH):
         tenant = check_tenant_name(tenant)
     number = parse_id(reference)
     found: list[FoundGroup] = []
