@@ -133,7 +133,7 @@ class TaskCredentials:
                 call.args[position] = REDACTED  # type: ignore[index]
             if call.task == "celery.map" and isinstance(items := call.kwargs.get("it"), list):
                 # The call of each item has a list of its own.
-                items[:] = [REDACTED if secrets.redact(str(each)) != str(each) else each for each in items]
+                items[:] = [REDACTED if secrets.redact_whole(str(each)) != str(each) else each for each in items]
         return list(hide_credentials(list(body)))
 
 

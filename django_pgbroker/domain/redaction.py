@@ -54,14 +54,14 @@ class Secrets:
             self._finders = tuple(each for each in self._finders if each not in finders)
         return self._texts
 
-    def redact(self, text: str) -> str:
+    def redact_whole(self, text: str) -> str:
         return self._redact_part(text, 0, len(text)) if self else text
 
-    def redact_ends(self, text: str) -> str:
-        """Like ``redact()``, but cut the middle out of a huge text, so that the work doesn't depend on its length."""
+    def redact(self, text: str) -> str:
+        """Redact a message. A huge one loses its middle, so that the work doesn't depend on its length."""
         # Without the margin, the result would be cut again each time that it is redacted.
         if len(text) <= 3 * KEPT_PER_END or not self:
-            return self.redact(text)
+            return self.redact_whole(text)
         first = self._redact_part(text, 0, KEPT_PER_END)
         last = self._redact_part(text, len(text) - KEPT_PER_END, len(text))
         return f"{first} … [{len(text):,} characters in all] … {last}"
@@ -86,7 +86,7 @@ class Secrets:
             return {key: self.redact_json(each) for key, each in value.items()}
         if isinstance(value, list):
             return list(map(self.redact_json, value))
-        return self.redact(value) if isinstance(value, str) else value
+        return self.redact_whole(value) if isinstance(value, str) else value
 
 
 active_secrets: ContextVar[Secrets | None] = ContextVar("pgbroker_secrets", default=None)
@@ -95,7 +95,7 @@ active_secrets: ContextVar[Secrets | None] = ContextVar("pgbroker_secrets", defa
 def redact(text: str) -> str:
     """Remove the active secrets. Call this before you truncate or escape a text. A huge text may lose its middle."""
     secrets = active_secrets.get()
-    return text if secrets is None else secrets.redact_ends(text)
+    return text if secrets is None else secrets.redact(text)
 
 
 def find_secret_options(value: object, name: str = "") -> Iterator[str]:

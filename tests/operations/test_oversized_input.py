@@ -153,7 +153,8 @@ def test_a_huge_error_message_is_recorded_without_the_sensitive_value(declare, s
     message = f"Declined: {f'{CARD}, ' * 1_000_000}{CARD * 10}."
 
     @declare(sensitive=["card"], max_attempts=1)
-    def pay(card):
+    def pay(ctx, card):
+        ctx.progress(1, 2, message)
         raise ValueError(message)
 
     pay.enqueue(CARD)
@@ -170,7 +171,7 @@ def test_no_part_of_a_secret_is_left_at_a_cut(secret, gaps):
     text = "".join("-" * gap + secret for gap in gaps)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(redaction, "KEPT_PER_END", 7)
-        shown = Secrets(lambda: [secret]).redact_ends(text)
+        shown = Secrets(lambda: [secret]).redact(text)
 
     assert not set("abc") & set(shown.replace(REDACTED, "").replace("characters in all", ""))
 
