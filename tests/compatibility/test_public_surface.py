@@ -54,6 +54,10 @@ def read_surface(shop, billing, harness):
 
 def breaking_changes(released, current):
     """Return the lines that were removed, and the new requirements of released functions and commands."""
+    # As in Python, it only counts that a parameter of a SQL function has a default.
+    released, current = (
+        {re.sub(r"^(sql .* DEFAULT) .*", r"\1", line) for line in each} for each in (released, current)
+    )
     removed = [f"removed: {line}" for line in released - current if " requires " not in line]
     required = [f"added: {line}" for line in current - released if line.partition(" requires ")[0] in released]
     return sorted(line for line in removed + required if not any(name in line for name in REMOVED))
@@ -81,3 +85,5 @@ def test_only_removals_and_new_requirements_are_breaking():
     assert not breaking_changes(released, released - {"api f requires a"})
     assert breaking_changes(released, released - {"api f keyword a"})
     assert breaking_changes(released, released | {"api f requires b"})
+    assert not breaking_changes({"sql f a bigint DEFAULT 3"}, {"sql f a bigint DEFAULT NULL::bigint"})
+    assert breaking_changes({"sql f a bigint DEFAULT 3"}, {"sql f a bigint"})
