@@ -4,15 +4,15 @@ Lists load related rows of large tables with ``prefetch_related()`` instead of a
 collected while it was empty, a join would scan all of it for each row of the page.
 """
 
-from collections.abc import Mapping, Sequence
-from functools import partial
+from collections.abc import Callable, Mapping, Sequence
+from functools import wraps
 from typing import TYPE_CHECKING, Any, ClassVar, override
 
 from django.contrib import admin, messages
 from django.contrib.admin import AdminSite, ShowFacets
 from django.db.models import Model, QuerySet
 from django.forms import Media
-from django.http import HttpRequest, HttpResponse
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import URLPattern, reverse
 from django.utils.text import capfirst
 from django.utils.translation import gettext_lazy as _
@@ -21,7 +21,6 @@ from django_pgbroker.admin.access import Viewer, can_access, in_user_tenants, us
 from django_pgbroker.admin.databases import follow_searched_id, in_selected_database, read_from_replica, under_database
 from django_pgbroker.admin.display import NOTHING, is_id
 from django_pgbroker.admin.import_errors import tolerate_import_errors
-from django_pgbroker.admin.long_input import refuse_long_input
 from django_pgbroker.admin.navigation import NAVIGATION_MEDIA, related_pages, theme_media, title_of
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.admin.sites import extend_site
@@ -85,16 +84,27 @@ class ReadOnlyAdmin(_ModelAdmin):
         """Wrap the views here, because django-admin-extra-buttons 2.2.0 skips ``get_urls()`` in other base classes."""
         extend_site(self.admin_site)
         urls = super().urls
-        list_name = f"admin:{self.opts.app_label}_{self.opts.model_name}_changelist"
-        list_url = partial(reverse, list_name, current_app=self.admin_site.name)
         for url in urls:
             if str(getattr(url, "name", "")).endswith("_changelist"):
                 url.callback = read_from_replica(url.callback)
             if isinstance(url, URLPattern):
-                view = refuse_long_input(self.admin_site, url.callback, list_url)
-                view = in_user_tenants(self.admin_site, tolerate_import_errors(view))
+                view = in_user_tenants(self.admin_site, tolerate_import_errors(self._refuse_long_input(url.callback)))
                 url.callback = in_selected_database(self.admin_site, self.model, view)
         return [*(under_database(url) for url in urls if isinstance(url, URLPattern)), *urls]
+
+    def _refuse_long_input(self, view: Callable[..., Any]) -> Callable[..., Any]:
+        @wraps(view)
+        def wrapper(request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
+            from django_pgbroker.admin.long_input import describe_long_input
+
+            # The view itself redirects users without admin access to the login page.
+            if not (self.admin_site.has_permission(request) and (problem := describe_long_input(request))):
+                return view(request, *args, **kwargs)
+            self.message_user(request, problem, messages.ERROR, fail_silently=True)
+            name = f"admin:{self.opts.app_label}_{self.opts.model_name}_changelist"
+            return HttpResponseRedirect(reverse(name, current_app=self.admin_site.name))
+
+        return wrapper
 
     @override
     def changelist_view(self, request: HttpRequest, extra_context: dict[str, Any] | None = None) -> HttpResponse:

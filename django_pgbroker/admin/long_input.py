@@ -1,12 +1,6 @@
-"""Refuse a request with overlong input before its view runs. Pages repeat their input in links, fields and messages."""
+"""Find overlong input in a request before its view runs. Pages repeat their input in links, fields and messages."""
 
-from collections.abc import Callable
-from functools import wraps
-from typing import Any
-
-from django.contrib import messages
-from django.contrib.admin import AdminSite
-from django.http import HttpRequest, HttpResponseRedirect, QueryDict
+from django.http import HttpRequest, QueryDict
 from django.utils.translation import gettext as _
 
 from django_pgbroker.domain.job_search import MAX_SEARCH_LENGTH
@@ -20,21 +14,8 @@ _PRESERVED_FILTERS = "_changelist_filters"
 _PAYLOAD_FIELDS = ("argument", "run_group", "payload")
 
 
-def refuse_long_input(site: AdminSite, view: Callable[..., Any], back_url: Callable[[], str]) -> Callable[..., Any]:
-    """Wrap a view, so that overlong input leads to ``back_url()`` with an error message."""
-
-    @wraps(view)
-    def wrapper(request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
-        # The view itself redirects users without admin access to the login page.
-        if not (problem := _find_problem(request)) or not site.has_permission(request):
-            return view(request, *args, **kwargs)
-        messages.error(request, problem, fail_silently=True)
-        return HttpResponseRedirect(back_url())
-
-    return wrapper
-
-
-def _find_problem(request: HttpRequest) -> str | None:
+def describe_long_input(request: HttpRequest) -> str | None:
+    """Return an error message if any input is too long."""
     if (
         len(request.path) > MAX_SEARCH_LENGTH
         or len(request.META.get("QUERY_STRING", "")) > _MAX_QUERY_LENGTH
