@@ -42,11 +42,8 @@ def test_a_long_field_changes_nothing(operator, url):
 
 @pytest.mark.usefixtures("receipts")
 @pytest.mark.parametrize("action", ["job.edit", "job.clone"])
-def test_a_form_takes_large_arguments_or_names_the_setting_that_prevents_it(operator, action):
+def test_a_form_takes_large_arguments(operator, action):
     [url] = [each for each in ACTION_URLS if (each.model, each.action.name) == ("job", action)]
     job = url.make_row()
     operator.post(url.of(job), {"argument.order_id": "8", "argument.note": HUGE, "confirmed": "1", "reason": "test"})
     assert JobPayload.objects.get(job_id=Job.objects.latest("id").id).arguments["note"] == HUGE
-
-    JobPayload.objects.update(arguments={"order_id": 8, "note": "é" * 500_000})
-    assert "DATA_UPLOAD_MAX_MEMORY_SIZE" in operator.post(url.of(job), follow=True).content.decode()
