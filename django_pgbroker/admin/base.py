@@ -12,7 +12,7 @@ from django.contrib import admin, messages
 from django.contrib.admin import AdminSite, ShowFacets
 from django.db.models import Model, QuerySet
 from django.forms import Media
-from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect, QueryDict
 from django.urls import URLPattern, reverse
 from django.utils.text import capfirst
 from django.utils.translation import gettext_lazy as _
@@ -102,7 +102,11 @@ class ReadOnlyAdmin(_ModelAdmin):
                 return view(request, *args, **kwargs)
             self.message_user(request, problem, messages.ERROR, fail_silently=True)
             name = f"admin:{self.opts.app_label}_{self.opts.model_name}_changelist"
-            return HttpResponseRedirect(reverse(name, current_app=self.admin_site.name))
+            list_url = reverse(name, current_app=self.admin_site.name)
+            if request.method != "GET" or request.path != list_url:
+                return HttpResponseRedirect(list_url)
+            request.GET, request.META["QUERY_STRING"] = QueryDict(), ""
+            return view(request, *args, **kwargs)
 
         return wrapper
 

@@ -21,7 +21,7 @@ def describe_long_input(request: HttpRequest) -> str | None:
         or len(request.META.get("QUERY_STRING", "")) > _MAX_QUERY_LENGTH
         or _has_longer_value(request.GET, MAX_SEARCH_LENGTH, (_PRESERVED_FILTERS,))
     ):
-        message = _("A search, a filter or an ID can have at most %(length)s characters. Enter a shorter one.")
+        message = _("A search, a filter or an ID was ignored, because it had more than %(length)s characters.")
         return message % {"length": format_count(MAX_SEARCH_LENGTH)}
     if _has_longer_value(request.POST, MAX_FIELD_LENGTH, _PAYLOAD_FIELDS):
         message = _("Nothing was changed, because a field had more than %(length)s characters. Enter a shorter value.")
