@@ -177,7 +177,7 @@ def test_large_messages_of_one_key_are_delivered_in_order(run_until_empty, setti
 
     assert [number for number, _ in endpoint.payloads] == list(range(JOBS))
     assert_each_ran_once(JOBS)
-    assert peaks["arguments"] < MAX_HELD + 2 * BATCH
+    assert 2 * SIZE < peaks["arguments"] < 2 * (BATCH + SIZE)
 
 
 @pytest.mark.expects_errors("database.unavailable")
