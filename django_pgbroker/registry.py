@@ -388,8 +388,7 @@ class Registry:
         self._by_name: dict[str, JobType] = {}
         #: Modules that were imported while Django started. Every worker knows their job types.
         self.startup_modules: set[str] = set()
-        #: The classes that results may contain. A job can return the results of other job types.
-        self.classes = KnownClasses(self._list_hints)
+        self._forget_classes()
         self._loader: Callable[[], None] | None = None
         self._loading = threading.RLock()
         self._is_loading = False
@@ -450,6 +449,12 @@ class Registry:
                         self._is_loading = False
         return self._by_name
 
+    def _forget_classes(self) -> None:
+        #: The classes that results and signals may contain. A job can return the results of other job types.
+        self.classes = KnownClasses(self._list_hints)
+        #: Those for steps and cursors, which have no annotation.
+        self.saved_classes = KnownClasses(self._list_hints, allows_imported=True)
+
     def _list_hints(self) -> list[Any]:
         return [hint for job_type in self._list_loaded() for hint in job_type.types.hints().values()]
 
@@ -479,7 +484,7 @@ class Registry:
         if job_type.limits:
             check_shared_limits(job_type.limits, _list_limits(self._list_loaded()))
         self._by_name.update(dict.fromkeys(names, job_type))
-        self.classes = KnownClasses(self._list_hints)
+        self._forget_classes()
         if not apps.ready:
             self.startup_modules.add(job_type.handler.__module__)
         return job_type

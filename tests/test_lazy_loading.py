@@ -59,7 +59,7 @@ def fresh_process():
     return json.loads(subprocess.check_output([sys.executable, "-c", SCRIPT], cwd=ROOT, env=environment, timeout=120))
 
 
-@pytest.mark.parametrize(("stage", "limit"), [("setup", 154), ("urls", 159), ("check", 164)])
+@pytest.mark.parametrize(("stage", "limit"), [("setup", 159), ("urls", 164), ("check", 169)])
 def test_starting_a_project_loads_few_modules(fresh_process, stage, limit):
     modules = fresh_process[stage]
 

@@ -2,17 +2,18 @@
 
 import inspect
 import types
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Literal, NamedTuple, Union, get_args, get_origin
 
-from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments, show_value
+from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments, InvalidPayload, show_value
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.options import OPTION_NAMES, find_replacement
 from django_pgbroker.domain.payload import RESERVED_KEYS
 from django_pgbroker.domain.typed.annotations import is_typed
+from django_pgbroker.domain.validation import plain
 from django_pgbroker.domain.wrappers import find_parameters, has_open_wrapper, inspect_signature
 
 CONTEXT_ARGUMENT = "ctx"
@@ -70,6 +71,11 @@ class HandlerSignature:
     @cached_property
     def optional_names(self) -> frozenset[str]:
         return frozenset(parameter.name for parameter in self.parameters if not parameter.is_required)
+
+    def list_extra(self, names: Iterable[str]) -> list[str]:
+        """Return the names that ``**kwargs`` receives."""
+        named = self.names
+        return [name for name in names if name not in named]
 
     def name_positions(self, count: int, keywords: Collection[str]) -> tuple[str, ...]:
         """Name a call's positional arguments. Skip a parameter that a decorator may supply, if the call then fits."""
@@ -151,7 +157,9 @@ def bind_arguments(
             job_type, "", f"Expected at most {counted(len(positional), 'positional argument')}, got {len(args)}."
         )
     bound = dict(zip(positional, args, strict=False)) if args else {}
-    for name, value in kwargs.items():
+    for key, value in kwargs.items():
+        if type(name := key) is not str and type(name := plain(key)) is not str:
+            raise InvalidPayload("arguments", f"The name of an argument must be a string, got {show_value(key)}.")
         if name in _RESERVED:
             owner = "the job context" if name == CONTEXT_ARGUMENT else "the stored form of arguments"
             raise InvalidArguments(job_type, name, f"This name is reserved for {owner}.")

@@ -4,7 +4,7 @@ import random
 from collections.abc import Callable, Collection, Sequence
 
 from django_pgbroker.domain.directives import Cancel, Directive, Discard, Retry, Snooze, as_delay_seconds
-from django_pgbroker.domain.errors import PgbrokerError
+from django_pgbroker.domain.errors import PgbrokerError, ResultNotStored
 from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.failures.classification import ErrorRules, explain_no_retry, name_class
 from django_pgbroker.domain.failures.exception_groups import choose_error
@@ -108,6 +108,8 @@ def decide_after_error(
     failed = base._replace(error=record_error(error, raised))
     if isinstance(error, Discard):
         return failed._replace(reason=reason or "discarded by the handler")
+    if isinstance(error, ResultNotStored):
+        return failed._replace(reason="not retried: it needs a value that was not stored")
     if not isinstance(error, Directive) and (no_retry_reason := explain_no_retry(error, rules)):
         return failed._replace(reason=sanitise_text(no_retry_reason, REASON_LIMIT))
     if claim.attempt >= claim.max_attempts:

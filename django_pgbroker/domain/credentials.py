@@ -77,7 +77,7 @@ def hide_credentials(value: Any, levels: int = MAX_DEPTH) -> Any:
         return REDACTED if is_credential(key, each) else hide_credentials(each, levels - 1)
 
     members = {key: hide(key, each) for key, each in _list_members(value)}
-    return list(members.values()) if isinstance(value, list | tuple) else members
+    return list(members.values()) if isinstance(value, list | tuple | set | frozenset) else members
 
 
 def keep_credentials(given: Any, former: Any) -> Any:
@@ -124,7 +124,7 @@ def write_path(path: Path) -> str:
 def _list_members(value: Any) -> Iterable[tuple[Any, Any]]:
     # Not isinstance(), which would evaluate a lazy object.
     kind = type(value)
-    if issubclass(kind, list | tuple) and not is_record(kind):
+    if issubclass(kind, list | tuple | set | frozenset) and not is_record(kind):
         return enumerate(value)
     with suppress(Exception):  # The value's own methods can raise.
         if issubclass(kind, Mapping) or is_pydantic(kind):

@@ -1,19 +1,21 @@
 """Strict JSON encoding: a value either survives the round trip unchanged, or is rejected with its path.
 
-``domain/typed`` extends this for arguments and results. The rules are in docs/reference/options.md.
+``domain/typed`` extends this to the values of jobs. The rules are in docs/reference/options.md.
 """
 
 import json
 import math
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from decimal import Decimal
 from enum import Enum
+from itertools import batched
 from json.encoder import encode_basestring
 from types import MappingProxyType
 from typing import Any, NoReturn
 
-from django_pgbroker.domain.errors import InvalidPayload, PayloadTooLarge
+from django_pgbroker.domain.errors import InvalidPayload, PayloadTooLarge, ResultNotStored
 from django_pgbroker.domain.redaction import redact
 from django_pgbroker.domain.text import abridge, bounded_repr
 
@@ -30,10 +32,24 @@ TYPES_KEY = "pgbroker.types"
 VALUE_KEY = "pgbroker.value"
 FILE_KEY = "pgbroker.file"
 ENCRYPTED_KEY = "pgbroker.encrypted"
-RESERVED_KEYS = frozenset({TYPES_KEY, VALUE_KEY, FILE_KEY, ENCRYPTED_KEY})
+ORDER_KEY = "pgbroker.order"
+RESERVED_KEYS = frozenset({TYPES_KEY, VALUE_KEY, FILE_KEY, ENCRYPTED_KEY, ORDER_KEY})
 
-_MAX_PLAIN = 1 << 64
-_MIN_PLAIN = -_MAX_PLAIN
+#: A value as plain JSON, and its types, which are ``None`` if it was plain JSON already.
+type Converted = tuple[Any, Any]
+#: The IDs of the containers around a value.
+type Ancestors = tuple[int, ...]
+
+_FEW_ITEMS = 8
+_SHORT_TEXT = 1_000
+_CONSTANTS = {None: "null", True: "true", False: "false"}
+_LARGE_PART_BYTES = 200
+_LARGE_FLOAT = 1e20
+_ONLY_STRINGS = frozenset({str})
+_JSON = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":"))
+_EXPONENT = re.compile(r"e[+-]\d+(?:[,\]}]|\Z)")
+_STRING_OR_EXPONENT = re.compile(r'"(?:[^"\\]++|\\.)*+"|(?<![\d.])([\d.]++e[+-]\d+)')
+_SURROGATE = re.compile("[\ud800-\udfff]")
 _PLAIN_KEY = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,199}")
 _STRING_OR_CONSTANT = re.compile(r'"(?:[^"\\]|\\.)*+"|NaN|-?Infinity')
 _TRUNCATED = " … [truncated, {length} characters in all]"
@@ -44,7 +60,7 @@ _HINTS = {
     "frozenset": "A frozenset is not JSON serializable. Use sorted(value).",
     "bytes": "Bytes are not JSON serializable. Use a string or base64.b64encode(value).decode().",
     "bytearray": "Bytes are not JSON serializable. Use a string or base64.b64encode(value).decode().",
-    "memoryview": "Bytes are not JSON serializable. Use a string or base64.b64encode(value).decode().",
+    "memoryview": "A memoryview cannot be stored. Use bytes(value).",
     "Decimal": "A Decimal is not JSON serializable. Use str(value) and parse it with Decimal().",
     "Fraction": "A Fraction is not JSON serializable. Use its numerator and denominator.",
     "complex": "A complex number is not JSON serializable. Use its real and imaginary parts.",
@@ -101,192 +117,223 @@ def sanitise_text(text: str, limit: int) -> str:
 
 
 def encode_saved_value(value: object, path: str, limit: int = DEFAULT_LIMIT_BYTES) -> str:
-    """Like ``encode_arguments()``, for any value, such as a step's result or a cursor. ``path`` names it in errors.
-
-    Both passes stop at the limit, so a huge value takes no longer than one of the maximum size.
-    """
-    if (text := encode_plain(value, limit)) is not None:
-        return text
+    """Like ``encode_arguments()``, for any value that is read as plain JSON. ``path`` names it in errors."""
     encoder = Encoder(path, limit)
-    encoder.add(value, path, ())
-    return "".join(encoder.pieces)
+    text = dump_json(encoder.convert(value)[0])
+    encoder.check_size(count_bytes(text))
+    return text
 
 
-def member_path(path: str, key: str) -> str:
-    """Return the path of a dict's member, for errors."""
-    return f"{path}.{key}" if _PLAIN_KEY.fullmatch(key) else f"{path}[{_show(key)}]"
-
-
-def encode_plain(value: object, limit: int) -> str | None:
-    """Return JSON text for the most common values, or ``None`` if the value needs an ``Encoder``."""
-    text = _join_plain(value, MAX_DEPTH, limit)
-    if text is not None and r"\u0000" not in text:
-        if text.isascii():
-            if len(text) <= limit:
-                return text
-        elif _is_unicode(text) and len(text.encode("utf-8")) <= limit:
-            return text
-    return None
-
-
-def _join_plain(value: object, levels: int, room: int) -> str | None:
-    """The fast path for strings, small integers, booleans and None in lists and dicts.
-
-    Returns None at the first value of another type, or when it runs out of ``levels`` or of ``room`` in characters.
-    """
-    kind = type(value)
-    if kind is str:
-        return encode_basestring(value) if len(value) <= room else None  # type: ignore[arg-type]
-    if kind is dict and levels:
-        return _join_dict(value, levels - 1, room)  # type: ignore[arg-type]
-    if kind is int:
-        return str(value) if _MIN_PLAIN < value < _MAX_PLAIN else None  # type: ignore[operator]
-    if kind is list and levels:
-        return _join_list(value, levels - 1, room)  # type: ignore[arg-type]
-    if kind is bool:
-        return "true" if value else "false"
-    return "null" if value is None else None
-
-
-def _join_list(items: list[object], levels: int, room: int) -> str | None:
-    parts = []
-    for item in items:
-        is_small = type(item) is int and _MIN_PLAIN < item < _MAX_PLAIN
-        text = str(item) if is_small else _join_plain(item, levels, room)
-        if text is None or (room := room - len(text) - 1) < 0:
-            return None
-        parts.append(text)
-    return f"[{','.join(parts)}]"
-
-
-def _join_dict(members: dict[object, object], levels: int, room: int) -> str | None:
+def encode_flat(members: Mapping[str, object], limit: int) -> str | None:
+    """Return the JSON text of a few IDs, flags and short strings, or ``None`` if the dict needs an ``Encoder``."""
+    if len(members) > _FEW_ITEMS:
+        return None
     parts = []
     for key, member in members.items():
-        if type(key) is not str or len(key) > room:
-            return None
-        if type(member) is str and len(member) <= room:
-            text = f"{encode_basestring(key)}:{encode_basestring(member)}"
-        elif type(member) is int and _MIN_PLAIN < member < _MAX_PLAIN:
-            text = f"{encode_basestring(key)}:{member}"
-        elif inner := _join_plain(member, levels, room):
-            text = f"{encode_basestring(key)}:{inner}"
+        if type(member) is str and len(member) < _SHORT_TEXT and member.isprintable():
+            text = encode_basestring(member)
+        elif type(member) is int and member.bit_length() < _SHORT_TEXT:
+            text = str(member)
+        elif member is None or type(member) is bool:
+            text = _CONSTANTS[member]
         else:
             return None
-        room -= len(text)
-        parts.append(text)
-    return f"{{{','.join(parts)}}}"
+        if type(key) is not str or not key.isidentifier():
+            return None
+        parts.append(f'"{key}":{text}')
+    text = f"{{{','.join(parts)}}}"
+    return text if count_bytes(text) <= limit else None
 
 
-def _is_unicode(text: str) -> bool:
-    try:
-        text.encode("utf-8")
-    except UnicodeEncodeError:
-        return False
-    return True
+def dump_json(data: Any) -> str:
+    """Return compact JSON text that ``jsonb`` gives back with the same numbers. It would make ``1e+22`` an integer."""
+    text = _JSON.encode(data)
+    return _STRING_OR_EXPONENT.sub(_expand_exponent, text) if _EXPONENT.search(text) else text
+
+
+def _expand_exponent(found: re.Match[str]) -> str:
+    if found[1] is None:
+        return found[0]
+    plain = format(Decimal(found[1]), "f")
+    return plain if "." in plain else plain + ".0"
+
+
+def count_bytes(text: str) -> int:
+    return len(text) if text.isascii() else len(text.encode())
+
+
+def member_path(path: str, key: object) -> str:
+    """Return the path of a dict's member, for errors."""
+    return f"{path}.{key}" if isinstance(key, str) and _PLAIN_KEY.fullmatch(key) else f"{path}[{_show(key)}]"
 
 
 class Encoder:
-    """The slow path, which accepts every valid value and reports the path of an invalid one."""
+    """Check that a value is plain JSON. A subclass can convert other values, and describe their types.
+
+    It counts a lower bound of the size as it goes, so a huge value takes no longer than one of the maximum size. The
+    path of an error is built as the exception passes through the containers.
+    """
 
     def __init__(self, root: str, limit: int) -> None:
-        self.pieces: list[str] = []
         self._root = root
         self._limit = limit
         self._size = 0
+        #: By ID and depth: a part, which keeps its ID taken, with its conversion and size.
+        self._parts: dict[tuple[int, int], tuple[object, Converted, int]] = {}
 
-    def add(self, value: Any, path: str, ancestors: tuple[int, ...]) -> Any:
-        """Write a value. Return the types that ``add_other()`` reported in it, or ``None`` for plain JSON."""
-        # Not isinstance(): a lazy object claims the class of the value that it wraps.
-        kind = type(value)
-        if encode := _SCALARS.get(kind):
-            self._write(encode(value, path))
-        elif _is_string(kind):
-            self._write(_encode_text(value, path, self._limit))
-        elif kind in (list, dict, MappingProxyType) or issubclass(kind, JsonList):
-            add_parts = self._add_list if issubclass(kind, list) else self._add_dict
-            return add_parts(value, path, self.enter(value, path, ancestors))
-        else:
-            return self.add_other(value, path, ancestors)
-        return None
+    def convert(self, value: object) -> Converted:
+        try:
+            return self.add(value, ())
+        except (PayloadTooLarge, ResultNotStored):
+            raise
+        except InvalidPayload as error:
+            raise InvalidPayload(abridge(self._root + error.path, 1_000), error.hint) from error.__cause__
+        except Exception as error:  # The value's own methods can raise. A job that returned it must not run again.
+            hint = f"Reading the value raised {type(error).__name__}. Use a dict instead."
+            raise InvalidPayload(self._root, hint) from error
 
-    def add_other(self, value: Any, path: str, ancestors: tuple[int, ...]) -> Any:
-        """Reject a value that is not JSON. A subclass can write it and return its type instead."""
-        raise InvalidPayload(path, _explain(value))
-
-    def enter(self, value: object, path: str, ancestors: tuple[int, ...]) -> tuple[int, ...]:
-        """Return the ancestors of a container's items."""
-        if id(value) in ancestors:
-            raise InvalidPayload(path, "The value contains itself. Remove the circular reference.")
-        if len(ancestors) >= MAX_DEPTH:
-            raise InvalidPayload(
-                abridge(path, 200), f"The value is nested more than {MAX_DEPTH} levels deep. Flatten it."
-            )
-        return (*ancestors, id(value))
-
-    def _add_list(self, items: Sequence[object], path: str, ancestors: tuple[int, ...]) -> list[Any] | None:
-        types = []
-        for index, item in enumerate(items):
-            self._write("," if index else "[")
-            types.append(self.add(item, f"{path}[{index}]", ancestors))
-        self._write("]" if items else "[]")
-        if not any(types):
-            return None
-        return ["list", types[0]] if types.count(types[0]) == len(types) else ["list", *types]
-
-    def _add_dict(self, members: Mapping[str, object], path: str, ancestors: tuple[int, ...]) -> dict[str, Any] | None:
-        types = {}
-        for index, (key, member) in enumerate(members.items()):
-            if not _is_string(type(key)):
-                raise InvalidPayload(f"{path}[{_show(key)}]", "Dict keys must be strings. Use str(key).")
-            inner = member_path(path, key)
-            self._write(f"{',' if index else '{'}{_encode_text(key, inner, self._limit)}:")
-            if found := self.add(member, inner, ancestors):
-                types[key] = found
-        self._write("}" if members else "{}")
-        return types or None
-
-    def _write(self, piece: str) -> None:
-        self._size += len(piece) if piece.isascii() else len(piece.encode("utf-8"))
-        if self._size > self._limit:
+    def check_size(self, size: int) -> None:
+        if size > self._limit:
             raise PayloadTooLarge(
                 self._root,
-                f"The JSON is at least {self._size:,} bytes, which exceeds the limit of {self._limit:,}. Store the "
-                "data elsewhere and pass a reference to it.",
+                f"The JSON is at least {size:,} bytes, which exceeds the limit of {self._limit:,}. Store the data "
+                "elsewhere and pass a reference to it.",
             )
-        self.pieces.append(piece)
+
+    def count(self, size: int) -> None:
+        """Add to the size. A container has counted the first character of each of its items."""
+        self._size += size
+        if self._size > self._limit:
+            self.check_size(self._size)
+
+    def add(self, value: Any, ancestors: Ancestors) -> Converted:
+        # Not isinstance(): a lazy object claims the class of the value that it wraps.
+        kind = type(value)
+        if kind is str:
+            self._add_text(value)
+        elif kind is int:
+            if (bits := value.bit_length()) > MAX_INTEGER_BITS:
+                raise InvalidPayload("", f"The integer has more than {MAX_INTEGER_BITS:,} bits. Use hex(value).")
+            self._size += bits >> 3
+        elif kind is float:
+            self._add_float(value)
+        elif kind is not bool and value is not None:
+            return self._add_once(value, ancestors)
+        return value, None
+
+    def _add_once(self, value: Any, ancestors: Ancestors) -> Converted:
+        """Remember the larger parts. Otherwise, a few lists that each hold the previous one twice would take long."""
+        if self._parts and (known := self._parts.get((id(value), len(ancestors)))):
+            self.count(known[2])
+            return known[1]
+        kind, before = type(value), self._size
+        if kind is dict or kind is MappingProxyType:
+            converted = self.add_members(value, self.enter(value, ancestors))
+        elif kind is list:
+            converted = self.add_items(value, self.enter(value, ancestors))
+        else:
+            converted = self.add_other(value, ancestors)
+        if self._size - before > _LARGE_PART_BYTES:
+            self._parts[id(value), len(ancestors)] = value, converted, self._size - before
+        return converted
+
+    def add_other(self, value: Any, ancestors: Ancestors) -> Converted:
+        kind = type(value)
+        if issubclass(kind, JsonList):
+            return self.add_items(list(value), self.enter(value, ancestors))
+        if issubclass(kind, str) and not issubclass(kind, Enum):
+            return self.add(str.__str__(value), ancestors)
+        raise InvalidPayload("", _explain(value))
+
+    def add_other_keys(self, members: Mapping[Any, Any], ancestors: Ancestors) -> Converted:
+        """Convert a dict that has a key other than a plain string."""
+        for key in members:
+            if not issubclass(type(key), str) or issubclass(type(key), Enum):
+                raise InvalidPayload(f"[{_show(key)}]", "Dict keys must be strings. Use str(key).")
+        return self.add_members({str.__str__(key): member for key, member in members.items()}, ancestors)
+
+    def enter(self, value: object, ancestors: Ancestors) -> Ancestors:
+        """Return the ancestors of a container's items."""
+        if id(value) in ancestors:
+            raise InvalidPayload("", "The value contains itself. Remove the circular reference.")
+        if len(ancestors) >= MAX_DEPTH:
+            raise InvalidPayload("", f"The value is nested more than {MAX_DEPTH} levels deep. Flatten it.")
+        return (*ancestors, id(value))
+
+    def add_items(self, items: Sequence[Any], ancestors: Ancestors) -> Converted:
+        self.count(2 * len(items))
+        if len(items) > _FEW_ITEMS and self._add_all_at_once(items):
+            return list(items), None
+        data: list[Any] = []
+        types = []
+        try:
+            for item in items:
+                converted, found = self.add(item, ancestors)
+                data.append(converted)
+                types.append(found)
+        except PayloadTooLarge:
+            raise
+        except InvalidPayload as error:
+            error.path = f"[{len(data)}]{error.path}"
+            raise
+        self.count(1)
+        return data, ["list", *merge_equal(types)] if any(types) else None
+
+    def add_members(self, members: Mapping[Any, Any], ancestors: Ancestors) -> Converted:
+        if not _ONLY_STRINGS.issuperset(map(type, members)):
+            return self.add_other_keys(members, ancestors)
+        self._size += 5 * len(members)
+        self._add_text("".join(members))
+        data, types = {}, {}
+        try:
+            for key, member in members.items():
+                data[key], found = self.add(member, ancestors)
+                if found:
+                    types[key] = found
+        except PayloadTooLarge:
+            raise
+        except InvalidPayload as error:
+            error.path = member_path("", key) + error.path
+            raise
+        return data, types or None
+
+    def _add_all_at_once(self, items: Sequence[Any]) -> bool:
+        """Accept ordinary integers, strings or floats without a loop in Python. Return whether they all are."""
+        kinds = set(map(type, items))
+        if kinds == {int} and max(map(int.bit_length, items)) <= MAX_INTEGER_BITS:
+            self.count(sum(map(int.bit_length, items)) * 3 // 10 - len(items))
+            return True
+        if kinds == _ONLY_STRINGS:
+            self.check_size(self._size + sum(map(len, items)))
+            with suppress(InvalidPayload):
+                self._add_text("".join(items))
+                return True
+        if kinds == {float} and sum(map(abs, items)) < _LARGE_FLOAT and min(map(abs, items)) > 1 / _LARGE_FLOAT:
+            # Writing floats is slow, so they are only measured if they could exceed the limit.
+            is_far = 6 * self._size + 24 * len(items) < self._limit
+            for batch in batched(items, 10_000):
+                self.count(2 * len(batch) if is_far else sum(map(len, map(repr, batch))) - len(batch))
+            return True
+        return False
+
+    def _add_text(self, text: str) -> None:
+        self.count(len(text) + 1)
+        if "\x00" in text:
+            raise InvalidPayload("", "PostgreSQL cannot store the NUL character. Remove it or encode the string.")
+        if not text.isascii() and _SURROGATE.search(text):
+            raise InvalidPayload("", "The string contains a lone surrogate. Decode it with errors='replace'.")
+
+    def _add_float(self, value: float) -> None:
+        if not math.isfinite(value):
+            raise InvalidPayload("", f"JSON cannot represent {value!r}. Use None or a string.")
+        if value == 0 and math.copysign(1, value) < 0:
+            raise InvalidPayload("", "-0.0 would arrive as 0.0. Use 0.0.")
+        self._size += abs(math.frexp(value)[1]) >> 2  # It is written without an exponent.
 
 
-def _is_string(kind: type) -> bool:
-    return issubclass(kind, str) and not issubclass(kind, Enum)
-
-
-def _encode_text(value: str, path: str, limit: int) -> str:
-    """Encode at most ``limit`` characters. A truncated string exceeds the limit with its quotes, so is never stored."""
-    text = str.__getitem__(value, slice(limit))
-    if "\x00" in text:
-        raise InvalidPayload(path, "PostgreSQL cannot store the NUL character. Remove it or encode the string.")
-    if not _is_unicode(text):
-        raise InvalidPayload(path, "The string contains a lone surrogate. Decode it with errors='replace'.")
-    return encode_basestring(text)
-
-
-def _encode_integer(value: int, path: str) -> str:
-    if value.bit_length() > MAX_INTEGER_BITS:
-        raise InvalidPayload(path, f"The integer has more than {MAX_INTEGER_BITS:,} bits. Use hex(value).")
-    return str(value)
-
-
-def _encode_float(value: float, path: str) -> str:
-    if not math.isfinite(value):
-        raise InvalidPayload(path, f"JSON cannot represent {value!r}. Use None or a string.")
-    if value == 0 and math.copysign(1, value) < 0:
-        raise InvalidPayload(path, "-0.0 would arrive as 0.0. Use 0.0.")
-    text = repr(value)
-    if "e" not in text:
-        return text
-    # jsonb doesn't keep exponents, so 1e+22 would be read back as an int.
-    plain = format(Decimal(text), "f")
-    return plain if "." in plain else plain + ".0"
+def merge_equal(parts: list[Any]) -> list[Any]:
+    """Return one description for all items if theirs are equal, and otherwise one for each."""
+    return parts[:1] if parts and parts.count(parts[0]) == len(parts) else parts
 
 
 def _explain(value: object) -> str:
@@ -297,6 +344,8 @@ def _explain(value: object) -> str:
             return hint
         if base in (int, float, list, dict):
             return f"{type(value).__name__} would arrive as a plain {base.__name__}. Use {base.__name__}(value)."
+    if hasattr(type(value), "values_list"):
+        return "A queryset cannot be stored. Use a list of its primary keys, or list(value.values())."
     if hasattr(value, "_meta") and hasattr(value, "pk"):
         return (
             f"{type(value).__name__} instances are not JSON serializable. Pass the pk and load the instance in the "
@@ -315,11 +364,3 @@ def _show(key: object) -> str:
         return bounded_repr(key)[:80].encode("ascii", "backslashreplace").decode()
     except ValueError:  # The integer has more digits than Python will format.
         return f"a {type(key).__name__}"
-
-
-_SCALARS: dict[type, Callable[..., str]] = {
-    int: _encode_integer,
-    float: _encode_float,
-    bool: lambda value, _: "true" if value else "false",
-    type(None): lambda value, _: "null",
-}

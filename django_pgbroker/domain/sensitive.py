@@ -16,7 +16,7 @@ from django_pgbroker.domain.errors import ConfigurationError, InvalidPayload, sh
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, MAX_DEPTH, RESERVED_KEYS, TYPES_KEY, member_path
 from django_pgbroker.domain.redaction import REDACTED
-from django_pgbroker.domain.typed.serialization import split_types
+from django_pgbroker.domain.typed.serialization import split_types, without_order
 from django_pgbroker.domain.typed.supported_types import dump_record, is_pydantic, is_record
 from django_pgbroker.domain.validation import plain
 
@@ -71,7 +71,7 @@ def list_sensitive(stored: Any, declared: Collection[str] = ()) -> list[str]:
 def redact_stored(stored: Any, declared: Collection[str] = ()) -> Any:
     """Return stored arguments with ``REDACTED`` for each sensitive value. Accepts any JSON."""
     if not (names := list_sensitive(stored, declared)):
-        return stored
+        return without_order(stored)
     try:
         parts = StoredArguments.split(stored)
     except InvalidPayload:
@@ -160,9 +160,11 @@ def list_texts(value: Any, levels: int = MAX_DEPTH) -> Iterator[str]:
             value = dump_record(value) if is_record(type(value)) else dict(value)
         if isinstance(value, Mapping):
             value = [*(key for key in value if not str(key).isidentifier()), *value.values()]
-        if isinstance(value, list | tuple):
+        if isinstance(value, list | tuple | set | frozenset):
             for part in value:
                 yield from list_texts(part, levels - 1)
+        elif isinstance(value, bytes | bytearray):
+            yield from (value.decode(errors="replace"), repr(bytes(value))[2:-1])
         else:
             yield from (value,) if type(value) is str else (str(value), repr(value))
 

@@ -1,6 +1,5 @@
 """The worker's executor, with steps, progress and the results of dependencies in memory instead of in tables."""
 
-import json
 import time
 from collections.abc import Sequence
 from contextvars import copy_context
@@ -12,13 +11,13 @@ from django.db import transaction
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.payload import encode_saved_value
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import FAILURES, JobState
 from django_pgbroker.domain.workflows.parent_results import MAX_RESULTS, ParentResults, collect_results
 from django_pgbroker.inline.memory import Job, Memory, lock
 from django_pgbroker.registry import JobType, registry
+from django_pgbroker.store.progress import SavedValue
 from django_pgbroker.worker.handlers.changed_code import ArgumentLoader
 from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.executor import Executor, _load_arguments
@@ -52,13 +51,11 @@ class _Link:
 class _Steps(StepStore):
     def __init__(self, job: Job, link: JobLink) -> None:
         super().__init__(job.id, 0, link, job.new.using, get_settings().result_limit_bytes)
-        self._saved, self._is_read = job.steps, True
-        self._known = {name: json.loads(text) for name, text in job.steps.items()}
+        self._saved = job.steps
+        self._load({**job.steps})
 
-    def _store(self, name: str, value: object, path: str) -> None:
-        text = encode_saved_value(value, path, self._limit)
-        transaction.on_commit(partial(self._saved.__setitem__, name, text), using=self._database)
-        self._known[name] = json.loads(text)
+    def _write(self, name: str, saved: SavedValue) -> None:
+        transaction.on_commit(partial(self._saved.__setitem__, name, saved), using=self._database)
 
 
 class _Context(JobContext):

@@ -22,6 +22,7 @@ from django_pgbroker.domain.workflows.parent_results import ParentResult
 from django_pgbroker.runtime.clocks import HeldTime
 from django_pgbroker.runtime.django_internals import atomic_blocks, is_test_case_block
 from django_pgbroker.store.job_queries import Run
+from django_pgbroker.store.progress import SavedValue
 from django_pgbroker.store.workflows.run_groups import GroupSpec
 
 #: The number of jobs and run groups that are kept. Older ones are forgotten.
@@ -57,7 +58,7 @@ class Job:
     state: JobState
     dependents: list[int] = field(default_factory=list)
     runs: list[Run] = field(default_factory=list)
-    steps: dict[str, str] = field(default_factory=dict)
+    steps: dict[str, SavedValue | None] = field(default_factory=dict)
     failures: int = 0
     snoozes: int = 0
     progress: Progress | None = None

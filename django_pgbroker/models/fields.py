@@ -1,4 +1,4 @@
-"""The datetime field and the foreign key helper that the models share."""
+"""The fields and the foreign key helper that the models share."""
 
 from datetime import UTC, datetime
 from typing import Any
@@ -7,6 +7,8 @@ from django.db import models
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import DateTimeField
 from django.utils import timezone
+
+from django_pgbroker.domain.typed.serialization import without_order
 
 
 class UTCDateTimeField(DateTimeField):  # type: ignore[type-arg]
@@ -22,6 +24,18 @@ class UTCDateTimeField(DateTimeField):  # type: ignore[type-arg]
         if value is None:
             return None
         return (value if value.tzinfo else value.replace(tzinfo=timezone.get_default_timezone())).astimezone(UTC)
+
+
+class StoredValueField(models.JSONField):
+    """Arguments or a result, whose dicts are read in the order in which they were stored."""
+
+    def deconstruct(self) -> Any:
+        """Appear as Django's ``JSONField`` in migrations, because the column is the same."""
+        name, _, args, kwargs = super().deconstruct()
+        return name, "django.db.models.JSONField", args, kwargs
+
+    def from_db_value(self, value: Any, expression: Any, connection: BaseDatabaseWrapper) -> Any:
+        return without_order(super().from_db_value(value, expression, connection))
 
 
 def foreign_key(model: str, **options: Any) -> "models.ForeignKey[Any, Any]":

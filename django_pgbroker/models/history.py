@@ -6,7 +6,7 @@ from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.states import FINISHED_STATES, JobState, Outcome
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.models.fields import UTCDateTimeField, foreign_key
+from django_pgbroker.models.fields import StoredValueField, UTCDateTimeField, foreign_key
 from django_pgbroker.models.jobs import PayloadFields
 from django_pgbroker.models.managers import ArchivedJobQuerySet, BrokerManager, ExecutionQuerySet
 from django_pgbroker.models.state_labels import state_label
@@ -36,7 +36,7 @@ class ArchivedJob(PayloadFields):
     max_attempts = models.SmallIntegerField()
     deaths = models.SmallIntegerField()
     interruptions = models.SmallIntegerField()
-    result = models.JSONField(null=True, blank=True)
+    result = StoredValueField(null=True, blank=True)
     reason = models.TextField(null=True, blank=True)
     error_class = models.TextField(null=True, blank=True)
     error_message = models.TextField(null=True, blank=True)

@@ -10,7 +10,7 @@ from django_pgbroker.domain.actions import permissions_of
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.states import LIVE_STATES, JobState
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.models.fields import UTCDateTimeField, foreign_key
+from django_pgbroker.models.fields import StoredValueField, UTCDateTimeField, foreign_key
 from django_pgbroker.models.identifiers import IdentifierList
 from django_pgbroker.models.managers import BrokerManager, JobQuerySet
 from django_pgbroker.models.never import TimestampOrNever
@@ -120,7 +120,7 @@ class PayloadFields(models.Model):
     """The payload columns that live and archived jobs share. See the SQL fragment ``kept_payload_columns``."""
 
     version = models.SmallIntegerField(default=1)
-    arguments = models.JSONField()
+    arguments = StoredValueField()
     headers = models.JSONField(null=True, blank=True)
     correlation_id = models.TextField(null=True, blank=True)
     created_by = models.TextField(null=True, blank=True)
@@ -198,6 +198,7 @@ class JobStep(models.Model):
     name = models.TextField(blank=True)
     lease_token = models.BigIntegerField()
     result = models.JSONField()
+    result_types = models.JSONField(null=True, blank=True)
     finished_at = UTCDateTimeField()
 
     objects = BrokerManager()

@@ -187,6 +187,7 @@ class Signal(models.Model):
     tenant = foreign_key("Tenant")
     name = models.TextField(_("name"))
     payload = models.JSONField(null=True, blank=True)
+    payload_types = models.JSONField(null=True, blank=True)
     sent_at = UTCDateTimeField(db_default=Clock())
     sent_by = models.TextField(null=True, blank=True)
 

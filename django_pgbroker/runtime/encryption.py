@@ -1,5 +1,6 @@
 """Encrypt and decrypt sensitive arguments in their stored form. Only this module imports cryptography."""
 
+import hmac
 import json
 from collections.abc import Collection, Mapping
 from contextlib import suppress
@@ -37,16 +38,19 @@ class Cipher:
         self._tenant = tenant
 
     @cached_property
-    @sensitive_variables()
     def _fernets(self) -> list[Any]:
-        fernet = import_fernet()
+        return list(map(import_fernet().Fernet, self._keys))
+
+    @cached_property
+    @sensitive_variables()
+    def _keys(self) -> Keys:
         try:
             keys = _find_keys(self._tenant)
         except ConfigurationError as error:
             problem = str(error)
         else:
             if keys:
-                return list(map(fernet.Fernet, keys))
+                return keys
             problem = f"PGBROKER['ENCRYPTION_KEYS'] has no key for tenant {self._tenant!r}. Add one."
         # Outside the except block, because the original exception and its frames can contain keys.
         raise EncryptionKeyUnavailable(problem)
@@ -63,6 +67,11 @@ class Cipher:
                 f"{self._tenant!r}. Add the key that encrypted it."
             )
         return found
+
+    @sensitive_variables()
+    def sign(self, text: str) -> list[str]:
+        """Return a digest for each key, the first key's first. Without the key, it doesn't confirm a guess."""
+        return [hmac.new(f"request:{key}".encode(), text.encode(), "sha256").hexdigest() for key in self._keys]
 
     def is_current(self, name: str, token: Any) -> bool:
         """Return whether the first key encrypted the token."""

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import batched
 
 from django.db import OperationalError
+from django.views.decorators.debug import sensitive_variables
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.forwarding import forwarding_target, read_envelope
@@ -14,6 +15,7 @@ from django_pgbroker.domain.limits.deduplication import JobKey, hash_request, li
 from django_pgbroker.domain.payload import FILE_KEY
 from django_pgbroker.domain.typed.identity import Distinguish
 from django_pgbroker.registry import JobType, registry
+from django_pgbroker.runtime.encryption import Cipher
 from django_pgbroker.runtime.payloads import load_key_arguments
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.job_queries import split_jobs
@@ -34,21 +36,30 @@ _LOCK_TIMEOUT_MILLISECONDS = 2_000
 
 
 def describe_request(
-    job_type: JobType, arguments: Mapping[str, object] | None, group_id: int | None
+    job_type: JobType, arguments: Mapping[str, object] | None, group_id: int | None, tenant: str
 ) -> list[tuple[str, ...]]:
     """Return the values that must match when an idempotency key is reused.
 
     The first item is their current form, and the others are the forms that older code stored. ``arguments=None`` allows
     any arguments.
     """
-    texts = [""]
+    texts, endings = [""], [tuple[str, ...]()]
     if arguments is not None:
-        # The request is stored as a plain hash, from which a short secret could be guessed.
         public = {name: value for name, value in arguments.items() if name not in job_type.sensitive}
         # A value and its string form count as the same argument.
         text = write_canonical(public, job_type.signature, job_type.types, Distinguish.CLASSES)
         texts = list_key_texts(text, None, public, job_type.signature)
-    return [(name, text, str(group_id)) for name in job_type.names for text in texts]
+        if job_type.sensitive:  # Releases before 0.7.0 left these arguments out.
+            endings = [*((digest,) for digest in _sign_secrets(job_type, arguments, tenant)), ()]
+    return [(name, text, str(group_id), *ending) for name in job_type.names for text in texts for ending in endings]
+
+
+@sensitive_variables()
+def _sign_secrets(job_type: JobType, arguments: Mapping[str, object], tenant: str) -> list[str]:
+    """The request is stored as a plain hash, from which a short secret could be guessed."""
+    secrets = {name: value for name, value in arguments.items() if name in job_type.sensitive}
+    text = write_canonical(secrets, job_type.signature, job_type.types, Distinguish.CLASSES)
+    return [""] if text == "{}" else Cipher(tenant).sign(text)
 
 
 def is_same_request(gateway: CallerGateway, key: JobKey, tenant: str, holder: Holder) -> bool:
@@ -63,8 +74,8 @@ def is_same_request(gateway: CallerGateway, key: JobKey, tenant: str, holder: Ho
         call = call._replace(job_type=envelope.get("job_type", ""), version=envelope.get("version", 1))
     if (known := registry.find(call.job_type)) is None:
         return False
-    forms = (None, load_key_arguments(known, call.arguments, call.version, tenant))
-    requests = [list(map(hash_request, describe_request(known, each, call.run_group_id))) for each in forms]
+    forms = (None, load_key_arguments(known, call.arguments, call.version, tenant, decrypt=True))
+    requests = [list(map(hash_request, describe_request(known, each, call.run_group_id, tenant))) for each in forms]
     if any(key.request == each[0] for each in requests):
         return True
     # After an edit or a replacement, the job no longer has the arguments of that call, so only the hashes are left.

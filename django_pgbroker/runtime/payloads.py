@@ -3,7 +3,7 @@
 import json
 import re
 import traceback
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any
 
@@ -28,7 +28,10 @@ from django_pgbroker.domain.payload import (
     MAX_PAYLOAD_BYTES,
     SMALL_LIMIT_BYTES,
     TYPES_KEY,
-    encode_arguments,
+    Encoder,
+    count_bytes,
+    dump_json,
+    encode_flat,
 )
 from django_pgbroker.domain.redaction import Secrets, find_secret_options
 from django_pgbroker.domain.sensitive import (
@@ -39,7 +42,8 @@ from django_pgbroker.domain.sensitive import (
     looks_like_credential,
     redact_stored,
 )
-from django_pgbroker.domain.typed.serialization import encode
+from django_pgbroker.domain.typed.order import find_dict_order
+from django_pgbroker.domain.typed.serialization import encode, take_apart, with_order, without_order
 from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.encryption import decrypt_arguments, encrypt_arguments, find_sensitive
 from django_pgbroker.runtime.redaction import redacting, remember_secrets
@@ -62,20 +66,16 @@ def dump_arguments(job_type: JobType, arguments: Mapping[str, object], settings:
     limit = max(find_size_limit(settings), job_type.payload_limit_bytes)
     if settings.refuse_plain_credentials:
         _refuse_credentials(job_type, arguments)
+    signature = job_type.signature
+    keywords = signature.list_extra(arguments) if signature.accepts_kwargs else ()
+    if not (job_type.sensitive or len(keywords) > 1) and (text := encode_flat(arguments, limit)):
+        return text
     try:
-        if not job_type.sensitive:
-            try:
-                return encode(
-                    arguments if type(arguments) is dict else dict(arguments),
-                    "arguments",
-                    limit,
-                    job_type.types.classes,
-                )
-            except InvalidPayload:
-                # A value that other code encrypted stays encrypted.
-                if Encrypted not in map(type, arguments.values()):
-                    raise
-        return _dump_sensitive(job_type, arguments, limit, tenant)
+        if job_type.sensitive or Encrypted in map(type, arguments.values()):  # Other code may have encrypted a value.
+            return write_stored(_dump_sensitive(job_type, arguments, limit, tenant), keywords)
+        given = arguments if type(arguments) is dict else dict(arguments)
+        parts = take_apart(given, "arguments", limit, job_type.types.classes)
+        return parts.join(find_dict_order(parts.data, keywords))
     except PayloadTooLarge as error:
         raise explain_size_limit(error, settings) from None
 
@@ -95,7 +95,7 @@ def explain_size_limit(error: PayloadTooLarge, settings: Settings) -> PayloadToo
     return PayloadTooLarge(error.path, f"{error.hint} To do that automatically, set PAYLOAD_STORAGE.")
 
 
-def _dump_sensitive(job_type: JobType, arguments: Mapping[str, object], limit: int, tenant: str | None) -> str:
+def _dump_sensitive(job_type: JobType, arguments: Mapping[str, object], limit: int, tenant: str | None) -> Any:
     tokens = {name: value.token for name, value in arguments.items() if type(value) is Encrypted}
     plain = {name: value for name, value in arguments.items() if name not in tokens}
     with hiding_invalid(job_type.sensitive):
@@ -107,8 +107,10 @@ def _dump_sensitive(job_type: JobType, arguments: Mapping[str, object], limit: i
         )
     stored = StoredArguments.split(json.loads(text))._replace(tokens=tokens).join()
     if tenant is None:
-        return write_stored(redact_stored(stored, job_type.sensitive))
-    return encode_arguments(encrypt_arguments(stored, job_type.sensitive, tenant), limit)
+        return redact_stored(stored, job_type.sensitive)
+    stored = encrypt_arguments(stored, job_type.sensitive, tenant)
+    Encoder("arguments", limit).check_size(count_bytes(dump_json(stored)))
+    return stored
 
 
 def _refuse_credentials(job_type: JobType, arguments: Mapping[str, object]) -> None:
@@ -122,9 +124,9 @@ def _refuse_credentials(job_type: JobType, arguments: Mapping[str, object]) -> N
             )
 
 
-def write_stored(stored: Mapping[str, Any]) -> str:
-    """Return the JSON text of arguments in the stored form. ``json.dumps()`` would let large floats become integers."""
-    return encode_arguments(stored, MAX_PAYLOAD_BYTES)
+def write_stored(stored: Mapping[str, Any], keywords: Collection[str] = ()) -> str:
+    """Return the JSON text of arguments in the stored form. ``keywords`` are those that ``**kwargs`` receives."""
+    return dump_json(with_order(stored, keywords))
 
 
 def encrypt_payload(job_type: str, text: str, tenant: str, *, rotate: bool = False) -> str:
@@ -172,7 +174,7 @@ def _load_sensitive(
 def load_for_editing(job_type: JobType, text: str, version: int | None, tenant: str) -> dict[str, Any]:
     """Return a job's arguments in the stored form of the current version. Only upcasting needs the key."""
     text = read_payload(text)
-    stored: dict[str, Any] = json.loads(text)
+    stored: dict[str, Any] = without_order(json.loads(text))
     if version is None or not any(source >= version for source in job_type.upcasters):
         return stored
     with redacting():
@@ -187,12 +189,16 @@ def load_for_editing(job_type: JobType, text: str, version: int | None, tenant: 
     raise InvalidPayload("arguments", f"Could not upcast the stored arguments ({problem}).")
 
 
-def load_key_arguments(job_type: JobType, text: str, version: int | None = None, tenant: str = "") -> dict[str, Any]:
+def load_key_arguments(
+    job_type: JobType, text: str, version: int | None = None, tenant: str = "", *, decrypt: bool = False
+) -> dict[str, Any]:
     """Return the arguments to compute a job's unique and sequence keys from, upcast from ``version`` if it is given."""
     # A missing file or a failing upcaster must not prevent an edit, or the redrive of other jobs.
     with suppress(InvalidPayload, EncryptionKeyUnavailable):
         text = read_payload(text)
-        text = json.dumps(load_for_editing(job_type, text, version, tenant))
+        text = json.dumps(stored := load_for_editing(job_type, text, version, tenant))
+        if decrypt:
+            text = json.dumps(decrypt_arguments(stored, tenant))
     arguments: dict[str, Any] = job_type.types.restore(json.loads(text), lenient=True)
     return arguments
 
@@ -211,7 +217,7 @@ def has_same_arguments(job_type: JobType, tenant: str, *payloads: tuple[str, int
 
 
 def _sort_json(text: str) -> str:
-    return json.dumps(json.loads(text), sort_keys=True)
+    return json.dumps(without_order(json.loads(text)), sort_keys=True)
 
 
 def read_payload(text: str) -> str:

@@ -11,7 +11,7 @@ from typing import Any
 from django_pgbroker.domain.errors import EncryptionKeyUnavailable
 from django_pgbroker.domain.schedules.spec import upgrade_stored
 from django_pgbroker.domain.sensitive import StoredArguments
-from django_pgbroker.domain.typed.serialization import encode, split_types
+from django_pgbroker.domain.typed.serialization import encode, split_types, with_order
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.encryption import decrypt_arguments, encrypt_arguments, find_sensitive, redact_arguments
 from django_pgbroker.runtime.hidden_arguments import keep_hidden
@@ -20,10 +20,10 @@ type Path = tuple[str, ...]
 
 
 def encrypt_definition(definition: Any, tenant: str, *, rotate: bool = False) -> Any:
-    return _change(
-        definition,
-        lambda _, job, stored: encrypt_arguments(_convert(job, stored), find_sensitive(job), tenant, rotate=rotate),
-    )
+    def encrypt(_: Path, job: str, stored: Any) -> Any:
+        return with_order(encrypt_arguments(_convert(job, stored), find_sensitive(job), tenant, rotate=rotate))
+
+    return _change(definition, encrypt)
 
 
 def _convert(job: str, stored: Any) -> Any:
@@ -38,7 +38,7 @@ def _convert(job: str, stored: Any) -> Any:
 
 
 def decrypt_definition(definition: Any, tenant: str) -> Any:
-    return _change(definition, lambda _path, _job, stored: decrypt_arguments(stored, tenant))
+    return _change(definition, lambda _path, _job, stored: with_order(decrypt_arguments(stored, tenant)))
 
 
 def redact_definition(definition: Any) -> Any:

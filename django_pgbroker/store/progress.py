@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from operator import itemgetter
-from typing import Any
+from typing import Any, NamedTuple
 
 import psycopg
 
@@ -13,6 +13,13 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 #: A job's cursor is stored as a step with this otherwise invalid name, so it is read, fenced and deleted like one.
 CURSOR = ""
+
+
+class SavedValue(NamedTuple):
+    """A step's result or a cursor: its JSON text, and that of its types if it has any."""
+
+    text: str
+    types: str | None = None
 
 
 def send_record_progress(gateway: Gateway, reports: Sequence[ProgressReport]) -> psycopg.Cursor[Any]:
@@ -35,17 +42,23 @@ def send_record_progress(gateway: Gateway, reports: Sequence[ProgressReport]) ->
     )
 
 
-def find_steps(gateway: Gateway | CallerGateway, job_id: int) -> dict[str, str]:
-    """Map the names of a job's completed steps, and ``CURSOR`` if it has one, to their results as JSON text."""
-    return dict(gateway.fetch_guarded("find_steps", {"id": job_id}))
+def find_steps(gateway: Gateway | CallerGateway, job_id: int, name: str | None = None) -> dict[str, SavedValue | None]:
+    """Map the names of a job's completed steps, and ``CURSOR`` if it has one, to their values.
+
+    A large value is ``None``, unless you ask for it by its ``name``.
+    """
+    rows = gateway.fetch_guarded("find_steps", {"id": job_id, "name": name})
+    return {found: None if text is None else SavedValue(text, types) for found, text, types in rows}
 
 
-def record_step(gateway: Gateway | CallerGateway, job_id: int, lease_token: int, name: str, result: str) -> bool:
+def record_step(
+    gateway: Gateway | CallerGateway, job_id: int, lease_token: int, name: str, result: str, *, types: str | None = None
+) -> bool:
     """Store a step's result or the cursor as JSON text, inside the handler's transaction if it has one.
 
     Return ``False`` and write nothing if the claim has ended. An error leaves the handler's transaction usable.
     """
-    params = {"id": job_id, "token": lease_token, "name": name, "result": result}
+    params = {"id": job_id, "token": lease_token, "name": name, "result": result, "types": types}
     return bool(gateway.fetch_guarded("record_step", params))
 
 

@@ -64,19 +64,22 @@ where (select count(*) from recordable) < cardinality(%(ids)s::bigint[])
 
 -- name: find_steps
 -- purpose: read a job's completed steps and its cursor from earlier attempts
--- params:  id bigint
--- returns: name (empty: the cursor), result (json text)
+-- params:  id bigint, name text (null: all, but without the large values)
+-- returns: name (empty: the cursor), result (JSON text, or null if it is left out), types (JSON text or null)
 -- moves:
 -- locks:   none
 -- index:   job_step_pkey
-select name, result::text
+select
+    name, case when %(name)s::text is not null or octet_length(result::text) <= 16384 then result::text end,
+    -- A worker of the previous release replaces a cursor without its types.
+    case when result_types -> 'token' = to_jsonb(lease_token) then (result_types - 'token')::text end
 from pgbroker.job_step
-where job_id = %(id)s::bigint;
+where job_id = %(id)s::bigint and (%(name)s::text is null or name = %(name)s::text);
 
 
 -- name: record_step
 -- purpose: store the result of a running job's step, or its cursor (the empty name)
--- params:  id bigint, token bigint, name text, result text (JSON)
+-- params:  id bigint, token bigint, name text, result text (JSON), types text (JSON, or null)
 -- returns: job_id; no row, and nothing is written, if the claim has ended
 -- moves:
 -- locks:   KEY SHARE on the job row until the caller's transaction ends. Renewals and cancellations proceed, but an
@@ -88,12 +91,15 @@ with held as materialized (
     where id = %(id)s::bigint and state = {{ job.running }} and lease_token = %(token)s::bigint
     for key share
 )
-insert into pgbroker.job_step as step (job_id, name, lease_token, result, finished_at)
-select id, %(name)s::text, %(token)s::bigint, %(result)s::text::jsonb, pgbroker.clock()
+insert into pgbroker.job_step as step (job_id, name, lease_token, result, result_types, finished_at)
+select
+    id, %(name)s::text, %(token)s::bigint, %(result)s::text::jsonb,
+    %(types)s::text::jsonb || jsonb_build_object('token', %(token)s::bigint), pgbroker.clock()
 from held
 on conflict (job_id, name) do update
 set lease_token = excluded.lease_token,
     result = excluded.result,
+    result_types = excluded.result_types,
     finished_at = excluded.finished_at
 returning job_id;
 

@@ -20,6 +20,7 @@ from django_pgbroker.domain.internal_headers import FORWARD_HEADER
 from django_pgbroker.domain.names import FORWARD_PREFIX, suggest
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.text import abridge, bounded_repr, make_printable
+from django_pgbroker.domain.typed.serialization import without_order
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.models import Job
 from django_pgbroker.registry import JobType, registry
@@ -169,7 +170,7 @@ def _load_arguments(name: str, text: str, version: int, tenant: str) -> dict[str
     return (
         load_arguments(job_type, text, version, tenant)
         if job_type
-        else dict(decrypt_arguments(json.loads(text), tenant))
+        else dict(decrypt_arguments(without_order(json.loads(text)), tenant))
     )
 
 

@@ -13,7 +13,7 @@ from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.schedules.occurrence_header import JobOccurrence
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.domain.workflows.parent_results import ParentResult, ParentResults
-from django_pgbroker.store.progress import CURSOR
+from django_pgbroker.store.progress import CURSOR, SavedValue
 from django_pgbroker.worker.handlers.context import JobContext, running_job
 from django_pgbroker.worker.handlers.link import find_deadline
 from django_pgbroker.worker.handlers.progress import ProgressBuffer
@@ -49,17 +49,20 @@ class RecordingLink:
 
 
 class _Memory(StepStore):
-    """Keep steps in memory, as an atomic job does."""
+    """Keep steps in memory."""
 
     def __init__(self, link: RecordingLink, saved: Mapping[str, Any]) -> None:
-        super().__init__(0, 0, link, "", get_settings().result_limit_bytes, is_atomic=True)
-        self._is_read = True
+        super().__init__(0, 0, link, "", get_settings().result_limit_bytes)
         for name, value in saved.items():
             self.store(name, value)
+        self._load(self._known)
 
     @property
     def steps(self) -> dict[str, Any]:
-        return {name: value for name, value in self._known.items() if name != CURSOR}
+        return {name: self.recall(name) for name in self._known if name != CURSOR}
+
+    def _write(self, name: str, saved: SavedValue) -> None:
+        self._known[name] = saved
 
     def _is_in_transaction(self) -> bool:
         return False

@@ -336,7 +336,10 @@ def test_retries_are_attempts_of_one_job_and_a_redrive_starts_over(app):
     [({}, 1), ({"queue": "slow"}, 2), ({"args": ["x" * 100_000]}, 2)],
     ids=["same", "moved", "large"],
 )
-def test_a_retry_survives_the_rollback_that_it_causes(app, echo, options, jobs):
+def test_a_retry_survives_the_rollback_that_it_causes(app, echo, settings, options, jobs):
+    if "args" in options:
+        settings.PGBROKER = {**getattr(settings, "PGBROKER", {}), "RESULT_LIMIT_BYTES": 65_536}
+
     @app.task(bind=True)
     def charge(self, padding=None):
         with transaction.atomic():

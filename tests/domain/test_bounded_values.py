@@ -18,7 +18,7 @@ from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, Payload
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.text import abridge, bounded_repr, make_printable
-from django_pgbroker.domain.typed.serialization import encode_result
+from django_pgbroker.domain.typed.serialization import encode, encode_result
 from tests.domain.test_payload import json_values
 
 LIMIT = 2_000
@@ -154,7 +154,7 @@ def test_an_error_that_quotes_a_huge_value_keeps_its_start_and_its_next_step():
 @given(json_values, st.integers(-3, 3))
 def test_a_value_is_refused_exactly_when_its_json_exceeds_the_limit(value, margin):
     text = encode_result(value, 10**9)
-    limit = max(len(text.encode()) + margin, 0)
+    limit = max(len(encode(value, "result").encode()) + margin, 0)  # The record of the order doesn't count.
 
     if margin >= 0:
         assert encode_result(value, limit) == text
@@ -163,11 +163,41 @@ def test_a_value_is_refused_exactly_when_its_json_exceeds_the_limit(value, margi
             encode_result(value, limit)
 
 
-@settings(max_examples=50)
-@given(json_values)
-def test_the_fast_and_the_slow_path_write_the_same_json(value):
-    # A float sends the whole value through the slow path.
-    assert encode_result([0.5, value], 10**9) == f"[0.5,{encode_result(value, 10**9)}]"
+@pytest.mark.parametrize("item", [7, -(2**63), 10**4000, "ä\n", 0.25, 1e22, 5e-324, 0.0])
+def test_a_long_list_of_one_type_has_the_same_json_and_size_as_its_items(item):
+    text = f"[{','.join([encode_result(item)] * 50)}]"
+
+    assert encode_result([item] * 50, len(text.encode())) == text
+    with pytest.raises(PayloadTooLarge):
+        encode_result([item] * 50, len(text.encode()) - 1)
+
+
+@pytest.mark.parametrize(
+    ("item", "invalid"), [(1, 2**14_000), ("a", "\x00"), ("a", "\ud800"), (1.0, -0.0), (1.0, float("nan"))]
+)
+def test_an_invalid_item_of_a_long_list_is_found(item, invalid):
+    with pytest.raises(InvalidPayload) as raised:
+        encode_result([item] * 50 + [invalid, item])
+
+    assert raised.value.path == "result[50]"
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        lambda: [0] * 20_000_000,
+        lambda: ["x" * 1_000_000] * 1_000_000,
+        lambda: [10**4000] * 100_000,
+        lambda: bytes(100_000_000),
+        lambda: [[[0] * 10_000] * 10_000] * 10_000,
+        *(make for name, make in BAD_VALUES.items() if name.startswith("shared") and name != "shared key"),
+    ],
+)
+def test_a_value_far_over_the_default_limit_is_refused_with_little_work(make):
+    value = make()
+
+    with pytest.raises(PayloadTooLarge), bounded(calls=100_000):
+        encode_result(value)
 
 
 @settings(max_examples=60)
@@ -180,7 +210,7 @@ def test_any_container_graph_is_rejected_or_round_trips(kinds, edges):
 
     try:
         with bounded(calls=10 * LIMIT):
-            text = encode_result(nodes[0], LIMIT)
+            text = encode(nodes[0], "result", LIMIT)
     except InvalidPayload:
         return
     assert json.loads(text) == nodes[0]

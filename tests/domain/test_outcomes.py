@@ -77,7 +77,7 @@ def test_none_stores_no_result_and_gives_no_reason():
     assert (result.next_state, result.result, result.reason) == (JobState.COMPLETED, None, None)
 
 
-@pytest.mark.parametrize("value", [object(), {1}, b"x", "x" * 101, float("nan"), "\x00", {"a": {"b": 1j}}])
+@pytest.mark.parametrize("value", [object(), iter([]), "x" * 101, float("nan"), "\x00", {"a": {"b": 1j}}])
 def test_unstorable_result_completes_job_with_a_reason(value):
     result = decide_after_return(claim(), value, 500, 100)
     assert (result.outcome, result.next_state, result.result) == (Outcome.COMPLETED, JobState.COMPLETED, None)

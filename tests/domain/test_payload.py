@@ -9,6 +9,7 @@ from enum import Enum, IntEnum, StrEnum
 from pathlib import Path
 
 import pytest
+from dateutil.tz import gettz
 from django.contrib.auth.models import User
 from django.http import QueryDict
 from django.utils.safestring import SafeString
@@ -17,9 +18,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from django_pgbroker.domain.errors import InvalidPayload, PayloadTooLarge
-from django_pgbroker.domain.payload import encode_arguments, encode_saved_value, sanitise_text
+from django_pgbroker.domain.payload import TYPES_KEY, encode_arguments, encode_flat, encode_saved_value, sanitise_text
 from django_pgbroker.domain.typed.annotations import KnownClasses
-from django_pgbroker.domain.typed.serialization import decode, encode, encode_result
+from django_pgbroker.domain.typed.serialization import decode, encode, encode_result, split_types
 from tests.messages import mentioning, numbers_in
 
 PAGE = Path(__file__).parents[2] / "docs/reference/options.md"
@@ -41,6 +42,11 @@ class Level(IntEnum):
 
 class Metres(float):
     pass
+
+
+class Labelled(str):
+    def __init__(self, _text):
+        self.label = "code"
 
 
 class Thing:
@@ -69,7 +75,9 @@ KEPT: dict[str, list[object]] = {
     "`list`": [[], [1, [2, []]]],
 }
 TYPED: dict[str, list[object]] = {
-    "`tuple`": [(1, 2), ()],
+    "`dict` with other keys": [{1: "a"}, {None: 1}, {True: 1}, {1.5: 1}, {("a",): 1}, {Size.LARGE: 1}, {b"a": 1}],
+    "`tuple`, `set`, `frozenset`": [(1, 2), (), {1}, frozenset()],
+    "`bytes`, `bytearray`": [b"\xff\x00", bytearray(b"a")],
     "`Decimal`": [Decimal("1.10")],
     "`datetime`, `date`, `time`": [datetime(2030, 1, 1), date(2030, 1, 1), time(1, 2)],
     "`timedelta`": [timedelta(seconds=1)],
@@ -83,16 +91,16 @@ REFUSED: dict[str, list[object]] = {
     "larger `int`": [2**14_000],
     "`NaN`, `Infinity`, `-Infinity`": [float("nan"), float("inf"), float("-inf")],
     "`-0.0`": [-0.0],
-    "`dict` with other keys": [{1: "a"}, {None: 1}, {True: 1}, {1.5: 1}, {("a",): 1}, {Size.LARGE: 1}, {b"a": 1}],
-    "`set`, `frozenset`": [{1}, frozenset()],
-    "`bytes`, `bytearray`, `memoryview`": [b"a", bytearray(b"a"), memoryview(b"a")],
+    "`memoryview`": [memoryview(b"a")],
+    "a time in another zone with rules, such as dateutil's": [datetime(2030, 1, 1, tzinfo=gettz("Europe/Berlin"))],
+    "a `str` subclass with attributes of its own": [Labelled("a")],
     "another subclass of `int`, `float`, `list` or `dict` (`OrderedDict`, `QueryDict`, `numpy.float64`)": [
         OrderedDict(a=1),
         QueryDict("a=1&a=2"),
         Metres(1.5),
     ],
     "a lazy translation": [gettext_lazy("Yes")],
-    "a model instance": [User(username="ada")],
+    "a model instance or a queryset": [User(username="ada"), User.objects.all()],
     "a generator or another iterator": [(n for n in range(3)), iter([1]), map(str, [1])],
     "a value that contains itself": [self_containing_list()],
     "nesting deeper than 100 levels": [nest(100)],
@@ -100,7 +108,7 @@ REFUSED: dict[str, list[object]] = {
 }
 #: Rows of the table that have their own tests below.
 ELSEWHERE = {
-    "a `str` subclass such as `SafeString` (not an enum)",
+    "`SafeString`, `Markup` or another `str` subclass",
     "a value over the size limit",
 }
 
@@ -135,7 +143,7 @@ def test_cases_match_rows_of_documented_table():
 
 @pytest.mark.parametrize("value", pairs(KEPT))
 def test_documented_json_values_round_trip(value):
-    assert is_same(json.loads(encode_result(value)), value)
+    assert is_same(split_types(json.loads(encode_result(value)))[0], value)
 
 
 @pytest.mark.parametrize("value", pairs(REFUSED))
@@ -157,11 +165,11 @@ def test_typed_values_are_restored_but_are_not_plain_json(value):
         encode_saved_value(value, "cursor")
 
 
-def test_a_safe_string_arrives_as_plain_text():
-    decoded = json.loads(encode_arguments({"html": SafeString("<b>")}))
+def test_a_safe_string_stays_safe_except_in_plain_json():
+    value = {"html": SafeString("<b>"), "text": "<b>"}
 
-    assert type(decoded["html"]) is str
-    assert decoded == {"html": "<b>"}
+    assert is_same(decode(json.loads(encode(value, "arguments")), "arguments", KnownClasses(tuple)), value)
+    assert is_same(json.loads(encode_arguments(value)), {"html": "<b>", "text": "<b>"})
 
 
 def test_error_path_puts_non_identifier_keys_in_brackets():
@@ -195,7 +203,7 @@ def test_a_payload_of_exactly_the_limit_is_stored_and_one_byte_more_is_not():
 
 def test_error_path_of_result_starts_with_result():
     with pytest.raises(InvalidPayload, match=r"^result\[0\]: "):
-        encode_result([b""])
+        encode_result([Thing()])
 
 
 storable_text = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\x00"))
@@ -209,9 +217,16 @@ json_values = st.recursive(
 )
 
 
+@given(st.dictionaries(st.sampled_from(["a", "é", "a b", TYPES_KEY]), json_values | st.text()), st.integers(2, 40))
+def test_flat_arguments_have_the_same_text_on_both_paths(arguments, limit):
+    if text := encode_flat(arguments, limit):
+        assert text == encode(arguments, "arguments", limit)
+    assert encode_flat({"id": 7, "to": "é", "cc": None, "is_new": True}, 100)
+
+
 @given(json_values)
 def test_any_json_value_round_trips(value):
-    assert is_same(json.loads(encode_result(value, 10**9)), value)
+    assert is_same(split_types(json.loads(encode_result(value, 10**9)))[0], value)
 
 
 @given(st.text(st.characters(categories=["Cs", "L", "Cc", "Zs"], include_characters="\x00")), st.integers(60, 200))

@@ -34,6 +34,7 @@ from django_pgbroker import (
     open_group,
     outbox,
     run_group,
+    send_signal,
 )
 from django_pgbroker.conf import get_settings
 from django_pgbroker.models import Job, RunGroup
@@ -94,6 +95,7 @@ CALLS = {
     "chain": lambda n: chain(add.s(n), add.s(n)).enqueue(),
     "chord": lambda n: chord([add.s(n) | add.s(n), add.s(n)], add.s(n), name=str(n), on_failed=add.s(n)).enqueue(),
     "open group": lambda n: open_group(str(n), on_ended=add.s(n)).seal(),
+    "signal": lambda n: send_signal(str(n)),
     "delay": None,
     "send_task": None,
     "task": None,
@@ -160,7 +162,8 @@ def failing_inserts(gateway):
         "create function public.wait_for_test() returns trigger language plpgsql as "
         "'begin perform pg_advisory_lock_shared(1), pg_advisory_unlock_shared(1); return null; end';"
         "create trigger wait_for_test before insert or update on pgbroker.job execute function public.wait_for_test();"
-        "create trigger wait_for_test before insert on pgbroker.run_group execute function public.wait_for_test()",
+        "create trigger wait_for_test before insert on pgbroker.run_group execute function public.wait_for_test();"
+        "create trigger wait_for_test before insert on pgbroker.signal execute function public.wait_for_test()",
         prepare=False,
     )
     yield failing_inserts
@@ -218,6 +221,23 @@ def test_one_large_workflow_or_run_group_takes_few(names, gateway):
         for n in range(LOOP):
             add.using(group=pages, name=str(n)).enqueue(n)
         assert count_subtransactions(gateway.connection) == CALLS_WITH_SAVEPOINTS
+
+
+def test_steps_and_cursors_take_few(declare, run_until_empty):
+    @declare("tests.import")
+    @transaction.atomic
+    def import_rows(ctx):
+        for n in range(LOOP):
+            ctx.run_step(str(n), int)
+            ctx.save_cursor(n)
+        with connection.cursor() as cursor:  # The worker writes too, so count the IDs in the rows.
+            cursor.execute("select count(distinct xmin::text) from pgbroker.job_step")
+            return cursor.fetchone()[0]
+
+    handle = import_rows.enqueue()
+    run_until_empty()
+
+    assert 1 < handle.result() <= CALLS_WITH_SAVEPOINTS
 
 
 def test_an_early_database_error_leaves_the_transaction_usable(send, failing_inserts):

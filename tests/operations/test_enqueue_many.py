@@ -137,7 +137,7 @@ def test_one_call_uses_one_subtransaction(observer, batch_size):
 @pytest.mark.parametrize(
     ("make_item", "error"),
     [
-        (lambda: take_anything.s(value={1}), InvalidPayload),
+        (lambda: take_anything.s(value=object()), InvalidPayload),
         (lambda: add.using(priority=1000).s(1), InvalidOption),
         (lambda: add, InvalidOption),
         (lambda: add.using(using="other").s(1), InvalidOption),

@@ -81,7 +81,7 @@ def test_schedule_created_disabled_does_not_run(schedules):
         ({"cron": "0 25 * * *"}, InvalidSchedule, "hour"),
         ({"tz": "Europe/Berln"}, InvalidSchedule, "Europe/Berlin"),
         ({"job": "shop.unknown"}, UnknownJobType, "shop.unknown"),
-        ({"arguments": {"text": {1: 2}}}, InvalidSchedule, "arguments"),
+        ({"arguments": {"text": object()}}, InvalidSchedule, "arguments"),
         ({"cron": None, "at": NOON - HOUR}, InvalidSchedule, mentioning(f"{NOON:%Y-%m-%d %H:%M}")),
         ({"end": NOON - HOUR}, InvalidSchedule, mentioning(f"{NOON:%Y-%m-%d %H:%M}")),
         ({"queue": "no queue"}, InvalidSchedule, "queue"),

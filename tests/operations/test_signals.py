@@ -67,10 +67,8 @@ def test_signal_rolls_back_with_senders_transaction():
     assert send_signal("approved")
 
 
-@pytest.mark.parametrize(
-    ("payload", "error"), [({1: 2}, InvalidPayload), ("x" * 70_000, PayloadTooLarge), (object(), InvalidPayload)]
-)
-def test_a_payload_is_strict_json_of_limited_size(payload, error):
+@pytest.mark.parametrize(("payload", "error"), [(["x" * 2**24], PayloadTooLarge), (object(), InvalidPayload)])
+def test_a_payload_that_cannot_be_stored_is_refused(payload, error):
     with pytest.raises(error, match="payload"):
         send_signal("approved", payload)
     assert not Signal.objects.exists()

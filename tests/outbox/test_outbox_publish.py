@@ -195,4 +195,4 @@ def test_export_and_erasure_find_delivered_and_waiting_messages(broker_database,
 def test_encoding_stops_at_the_size_limit():
     """An encoder that went on would reach the invalid value."""
     with pytest.raises(PayloadTooLarge, match="PAYLOAD_STORAGE"):
-        outbox.publish("orders", ["x" * 70_000, object()])
+        outbox.publish("orders", ["x" * 2**24, object()])

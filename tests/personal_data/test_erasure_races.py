@@ -78,7 +78,7 @@ def test_a_running_job_remains_until_it_has_stopped(shop, worker, other_gateway,
         broker.cancel_job(handle.id, actor=ADA, reason=ADA)
     with other_gateway.transaction():
         other_gateway.execute(
-            "record_step", {"id": handle.id, "token": claims[0].lease_token, "name": ADA, "result": "1"}
+            "record_step", {"id": handle.id, "token": claims[0].lease_token, "name": ADA, "result": "1", "types": None}
         )
         ran = erase(*selector)
     assert (ran.status, ran.json["remaining_jobs"], ran.json["problems"]) == (3, 1, [])

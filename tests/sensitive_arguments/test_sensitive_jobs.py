@@ -9,7 +9,6 @@ import pytest
 
 from django_pgbroker import (
     Debounce,
-    IdempotencyKeyReused,
     InvalidPayload,
     PayloadTooLarge,
     PgbrokerError,
@@ -82,13 +81,6 @@ def test_replace_and_redrive(declare, seen, options):
     redrive_jobs(first.id, actor="ops")
     run_jobs()
     assert seen == [CARD]
-
-
-def test_idempotency_digest_is_independent_of_the_value(declare):
-    once = declare().using(idempotency_key="a")
-    assert once.enqueue(1, CARD).id == once.enqueue(1, "other").id
-    with pytest.raises(IdempotencyKeyReused):
-        once.enqueue(2, CARD)
 
 
 def test_typed_values(declare, seen):
@@ -204,3 +196,30 @@ def test_schedule_does_not_hand_its_secret_to_another_job_type(declare):
     create_schedule("nightly", {**PLAN, "every": 86400}, actor="ops")
     with pytest.raises(InvalidPayload):
         edit_schedule("nightly", {"job": "shop.echo", "arguments": KEPT, "every": 86400}, actor="ops")
+
+
+@pytest.mark.parametrize("note", ["", "x" * 2000], ids=["row", "file"])
+def test_dicts_keep_their_order_inside_and_beside_a_sensitive_argument(declare, seen, note):
+    def handler(card, row, note):
+        seen.append([*card, *card[MARKER], *row])
+
+    arguments = {"card": {MARKER: {"b": 1, "a": 2}, "a": 2}, "row": {"surname": 1, "id": 2}, "note": note}
+    first = declare(handler).enqueue(**arguments)
+    clone_job(first.id, actor="ops")
+    edit_job(first.id, {**arguments, "card": "[redacted]"}, actor="ops")
+    create_schedule("s", {"job": "shop.charge", "every": 3600, "arguments": arguments}, actor="ops")
+    run_schedule_now("s", actor="ops")
+    run_jobs()
+
+    assert seen == [[MARKER, "a", "b", "a", "surname", "id"]] * 3
+
+
+@pytest.mark.parametrize("card", [CARD.encode(), {CARD}, {7: CARD}])
+def test_the_text_of_a_sensitive_value_of_any_type_is_redacted(declare, run_until_empty, card):
+    def handler(card):
+        raise ValueError(f"Declined {CARD}")
+
+    declare(handler, max_attempts=1).enqueue(card)
+    run_until_empty()
+
+    assert ArchivedJob.objects.get().error_message == "Declined [redacted]"

@@ -189,8 +189,8 @@ def make_params(tables: Tables, held: list[ClaimedJob], done: list[ClaimedJob]) 
             "totals": array_of_numbers(10.0 if n % 2 else None for n in each),
             "stages": array_of_texts("load" if n % 3 else None for n in each),
         },
-        "record_step": {"id": held[0].id, "token": held[0].lease_token, "name": "step 2", "result": "[1]"},
-        "find_steps": {"id": held[0].id},
+        "record_step": {"id": held[0].id, "token": held[0].lease_token, "name": "last", "result": "[1]", "types": None},
+        "find_steps": {"id": held[0].id, "name": None},
         "save_logs": {"updates": json.dumps([
             {"job_id": claim.id, "lease_token": claim.lease_token, "attempt": 1, "is_stack": False, "drop_from": 1,
              "drop_to": 2, "lines": [{"number": 2, "at": 0, "level": "INFO", "source": "shop", "message": "text"}]}

@@ -99,9 +99,9 @@ def test_the_setting_is_restored_after_an_error(mode, block):
         with pytest.raises(DatabaseError), block():
             gateway.run_sql("select 1 / 0")
         with pytest.raises(DatabaseError):
-            gateway.fetch_guarded("find_steps", {"id": "no number"})
+            gateway.fetch_guarded("find_steps", {"id": "no number", "name": None})
         with pytest.raises(DatabaseError):
-            gateway.fetch("find_steps", {"id": object()})  # It fails before it is sent.
+            gateway.fetch("find_steps", {"id": object(), "name": None})  # It fails before it is sent.
         assert query("show jit") == [("on",)]
 
 

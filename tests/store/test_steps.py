@@ -41,7 +41,11 @@ def test_steps_and_cursor_round_trip(gateway, caller, job_rows):
     assert save_step(caller, claim, CURSOR, "41")
     assert save_step(caller, claim, CURSOR, "42")
     assert save_step(caller, other, "load", "1")
-    assert find_steps(caller, claim.id) == {"load": '{"rows": 3}', 'an "odd" name': "null", CURSOR: "42"}
+    assert find_steps(caller, claim.id) == {
+        "load": ('{"rows": 3}', None),
+        'an "odd" name': ("null", None),
+        CURSOR: ("42", None),
+    }
 
 
 def test_stale_claim_cannot_record_steps(gateway, other_gateway, caller, job_rows):
@@ -54,9 +58,9 @@ def test_stale_claim_cannot_record_steps(gateway, other_gateway, caller, job_row
     [new] = job_rows.claim(other_gateway)
     assert not save_step(caller, old, "load", "666")
     assert not save_step(caller, old, CURSOR, "666")
-    assert find_steps(caller, old.id) == {"load": "1"}
+    assert find_steps(caller, old.id) == {"load": ("1", None)}
     assert save_step(caller, new, "send", "2")
-    assert find_steps(caller, old.id) == {"load": "1", "send": "2"}
+    assert find_steps(caller, old.id) == {"load": ("1", None), "send": ("2", None)}
 
 
 def test_step_is_saved_only_if_handler_transaction_commits(gateway, caller, job_rows):
@@ -146,3 +150,24 @@ def test_steps_are_deleted_when_job_expires(gateway, caller, job_rows):
     job_rows.rows.run("update pgbroker.job set expires_at = now() - interval '1 s'")
     assert expire_jobs(gateway, 10) == [claim.id]
     assert find_steps(caller, claim.id) == {}
+
+
+def test_a_large_value_is_only_read_by_its_name(gateway, caller, job_rows):
+    job_rows.fill(1)
+    [claim] = job_rows.claim(gateway, 1)
+    text = f'"{"x" * 100_000}"'
+    save_step(caller, claim, "large", text)
+
+    assert find_steps(caller, claim.id) == {"large": None}
+    assert find_steps(caller, claim.id, "large") == {"large": (text, None)}
+
+
+def test_a_cursor_that_the_previous_release_replaced_has_no_types(gateway, caller, job_rows):
+    job_rows.fill(1)
+    [claim] = job_rows.claim(gateway, 1)
+    record_step(caller, claim.id, claim.lease_token, CURSOR, "[1]", types='{"pgbroker.types": ["tuple"]}')
+    assert find_steps(caller, claim.id)[CURSOR].types == '{"pgbroker.types": ["tuple"]}'
+
+    job_rows.rows.run("update pgbroker.job_step set result = '2', lease_token = lease_token + 1")
+
+    assert find_steps(caller, claim.id) == {CURSOR: ("2", None)}

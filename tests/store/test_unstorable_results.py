@@ -117,7 +117,7 @@ def test_any_exception_produces_storable_result(gateway, job_rows, error):
 
 
 def test_a_result_that_cannot_be_stored_leaves_the_job_completed_without_it(gateway, job_rows):
-    values = ["\x00", "\ud800", float("nan"), 10**5_000, {1: 2}, object(), {"a": "x" * 100_000}]
+    values = ["\x00", "\ud800", float("nan"), 10**5_000, iter([]), object(), {"a": "x" * 2**24}]
     job_rows.fill(len(values))
     claims = job_rows.claim(gateway, len(values))
     results = [decide_after_return(claim, value, 10, 65_536) for claim, value in zip(claims, values, strict=True)]

@@ -1,5 +1,7 @@
 import pytest
 
+from django_pgbroker.inline.memory import forget_all
+from django_pgbroker.testing import run_jobs
 from tests.maintenance.connections import gateway, rows
 from tests.worker.handlers import declare, gate
 from tests.worker.workers import quick_settings, run_until_empty, start
@@ -16,3 +18,13 @@ def taking(declare):
         return declare("tests.report", **options)(report)
 
     return taking
+
+
+@pytest.fixture(params=["worker", "run_jobs", "inline"])
+def run(request, settings, run_until_empty):
+    """Run the waiting jobs in one of three ways."""
+    if request.param == "inline":
+        settings.PGBROKER = {"INLINE": True}
+    runners = {"worker": run_until_empty, "run_jobs": lambda: run_jobs(raise_errors=False), "inline": lambda: None}
+    yield runners[request.param]
+    forget_all()

@@ -134,7 +134,7 @@ def test_nested_unions_are_not_exponential(taking, annotation, wrap, leaf, is_va
 
 @pytest.mark.parametrize(("depth", "error"), [(0, PayloadTooLarge), (100, InvalidPayload)])
 def test_oversized_arguments_are_refused_before_any_is_converted(taking, depth, error):
-    job_type, value = taking(list[Record]), [{"n": 1}] * (1 if depth else 200_000)
+    job_type, value = taking(list[Record]), [{"n": 1}] * (1 if depth else 9_000_000)
     for _ in range(depth):
         value = [value]
 

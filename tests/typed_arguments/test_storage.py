@@ -57,7 +57,7 @@ def prune(gateway, files):
 
 def test_without_a_storage_the_error_names_the_setting(declare):
     with pytest.raises(PayloadTooLarge, match="PAYLOAD_STORAGE"):
-        declare()(measure).enqueue(LARGE)
+        declare()(measure).enqueue("x" * 2**24)
     with pytest.raises(ConfigurationError, match="STORAGES"):
         read_settings({"PAYLOAD_STORAGE": "nowhere"}, ["default"])
 

@@ -18,7 +18,6 @@ from hypothesis import strategies as st
 from django_pgbroker import ArgumentTypeWarning, InvalidArguments, InvalidPayload
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.payload import RESERVED_KEYS
-from django_pgbroker.domain.typed import serialization
 from django_pgbroker.domain.typed.annotations import KnownClasses
 from django_pgbroker.domain.typed.serialization import decode, encode
 from django_pgbroker.operations.enqueue.argument_fields import list_fields, read_arguments
@@ -264,6 +263,10 @@ CONVERSIONS = [
     (dict[str, list[Decimal]], {"a": ["1"]}, {"a": [Decimal(1)]}),
     (Line, {"price": "1.10"}, Line(Decimal("1.10"))),
     (Item, {"unit_price": "1"}, Item(unitPrice=Decimal(1))),
+    (set[int], [1], {1}),
+    (frozenset[date], ["2027-01-31"], frozenset({date(2027, 1, 31)})),
+    (dict[int, Decimal], {"7": "1"}, {7: Decimal(1)}),
+    (dict[date, int], {"2027-01-31": 1}, {date(2027, 1, 31): 1}),
 ]
 
 
@@ -286,24 +289,3 @@ def test_the_admin_form_converts_its_input(annotation, plain, typed):
     for wrong in ("nonsense", '"nonsense"', '{"a": 1}'):
         with pytest.raises(InvalidArguments):
             read_arguments(fields, {"value": wrong})
-
-
-SCALAR_VALUES = (
-    st.uuids() | st.decimals() | st.dates() | st.timedeltas() | st.times() | st.datetimes(timezones=st.just(BERLIN))
-)
-
-
-@given(
-    st.dictionaries(st.text() | st.sampled_from(sorted(RESERVED_KEYS)), SCALAR_VALUES | st.text() | st.integers()),
-    st.integers(50, 500),
-)
-def test_flat_arguments_have_the_same_text_on_both_paths(arguments, limit):
-    if text := serialization._encode_flat(arguments, limit):
-        assert text == serialization._encode_typed(arguments, "arguments", limit, CLASSES)
-
-
-def test_flat_arguments_skip_the_general_encoder(monkeypatch):
-    arguments = {"id": UUID(int=1), "total": Decimal("1.50"), "at": datetime(2030, 1, 1, tzinfo=BERLIN), "n": [1]}
-    monkeypatch.delattr(serialization, "_TypedEncoder")
-
-    assert decode(json.loads(encode(arguments, "arguments")), "arguments", CLASSES) == arguments

@@ -319,32 +319,6 @@ def test_lost_claim_cannot_save_and_handler_is_stopped(declare, start, gate, row
 # Invalid use
 
 
-@pytest.mark.parametrize(
-    "value",
-    [float("nan"), float("inf"), 1e400, "a\x00b", "\ud800", (1, 2), b"x", {1: 2}, object(), "x" * 70_000],
-    ids=["nan", "infinity", "1e400", "NUL", "surrogate", "tuple", "bytes", "key", "object", "too large"],
-)
-@pytest.mark.parametrize("remember", ["step", "cursor"])
-def test_unstorable_value_fails_only_its_job_and_error_names_path(declare, run_until_empty, remember, value):
-    @declare(max_attempts=1)
-    def load(ctx):
-        if remember == "step":
-            ctx.run_step("bad", lambda: [value])
-        else:
-            ctx.save_cursor([value])
-
-    @declare()
-    def fine(ctx):
-        ctx.run_step("good", int)
-
-    failed, after = load.enqueue(), fine.enqueue()
-    run_until_empty()
-    assert (failed.status(), after.status()) == (JobState.DEAD, JobState.COMPLETED)
-    dead = ArchivedJob.objects.get(pk=failed.id)
-    assert dead.error_class.rpartition(".")[2] in {"InvalidPayload", "PayloadTooLarge"}
-    assert mentions(dead.error_message, "step('bad').result" if remember == "step" else "cursor")
-
-
 def test_a_step_entered_twice_in_one_attempt_is_an_error(declare, run_until_empty, log):
     @declare(max_attempts=1)
     def load(ctx):

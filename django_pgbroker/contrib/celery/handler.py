@@ -12,6 +12,7 @@ from celery.app import trace
 from celery.app.task import Context
 from django.db import OperationalError
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.connections import outlast_outage, run_outside_transaction, use_database
 from django_pgbroker.contrib.celery.hidden_arguments import filter_celerys_records, read_call, watch_request
 from django_pgbroker.contrib.celery.messages import TaskMessage
@@ -32,6 +33,7 @@ from django_pgbroker.contrib.celery.time_limits import enforce_time_limits
 from django_pgbroker.contrib.celery.worker_signals import Sender
 from django_pgbroker.domain.directives import Cancel, Retry, Snooze
 from django_pgbroker.domain.errors import PayloadTooLarge
+from django_pgbroker.domain.payload import encode_saved_value
 from django_pgbroker.domain.redaction import active_secrets
 from django_pgbroker.domain.stops import JobStopped
 from django_pgbroker.operations.databases import list_open_transactions
@@ -149,6 +151,7 @@ def _trace(ctx: JobContext, request: Any, context: dict[str, Any]) -> tuple[Any,
 
 def _save_cursor(ctx: JobContext, value: object) -> None:
     """Reconnect, and wait for the database if necessary. Tasks often retry because it was unavailable."""
+    encode_saved_value(value, "cursor", get_settings().result_limit_bytes)  # save_cursor() would drop a large one.
     try:
         outlast_outage(partial(ctx.save_cursor, value))
     except JobStopped as stopped:

@@ -28,7 +28,9 @@ def list_key_texts(
     """
     if template is None and _is_canonical(arguments, signature):
         return [current]
-    return list(dict.fromkeys((current, _write_legacy_key(template, arguments, signature))))
+    with suppress(TypeError):  # That release refused the dict keys that JSON can't write or sort.
+        return list(dict.fromkeys((current, _write_legacy_key(template, arguments, signature))))
+    return [current]
 
 
 def _is_canonical(arguments: Mapping[str, object], signature: HandlerSignature) -> bool:

@@ -9,8 +9,15 @@ from typing import Any
 from django_pgbroker.domain.errors import InvalidOption, InvalidSchedule, PgbrokerError, show_value
 from django_pgbroker.domain.names import INTERNAL_JOB_TYPES, check_job_type_name, check_queue_name, suggest
 from django_pgbroker.domain.options import JobOptions, describe_unknown, read_tags
-from django_pgbroker.domain.payload import DEFAULT_LIMIT_BYTES, ENCRYPTED_KEY, TYPES_KEY, encode_arguments
-from django_pgbroker.domain.typed.serialization import encode
+from django_pgbroker.domain.payload import (
+    DEFAULT_LIMIT_BYTES,
+    ENCRYPTED_KEY,
+    TYPES_KEY,
+    count_bytes,
+    dump_json,
+    encode_arguments,
+)
+from django_pgbroker.domain.typed.serialization import encode, with_order, without_order
 from django_pgbroker.domain.validation import MAX_TEXT_LENGTH, plain, read_integer, read_required_text, read_seconds
 from django_pgbroker.domain.workflows.completion import Completion, at_least, read_completion, share
 from django_pgbroker.domain.workflows.dependencies import read_failure_policy
@@ -109,11 +116,10 @@ def _read_arguments(given: object) -> dict[str, Any]:
     if not isinstance(given, Mapping):
         raise InvalidOption(f"arguments must be a dict of the handler's arguments, got {type(given).__name__}.")
     if TYPES_KEY in given or ENCRYPTED_KEY in given:  # They are already in the stored form.
-        text = encode_arguments(given)
+        text = encode_arguments(without_order(dict(given)))
     else:
         text = encode(dict(given), "arguments", DEFAULT_LIMIT_BYTES)
-    stored: dict[str, Any] = json.loads(text)
-    return stored
+    return with_order(json.loads(text))
 
 
 @dataclass(frozen=True)
@@ -175,7 +181,7 @@ def read_template(given: object) -> GroupTemplate:
     for name, value in jobs.items():
         member = _read_member(name, value)
         members[member.name] = member
-        size += len(encode_arguments(member.job.arguments).encode())
+        size += count_bytes(dump_json(dict(member.job.arguments)))
         if size > DEFAULT_LIMIT_BYTES:
             raise InvalidSchedule(
                 _GROUP_FIELD,

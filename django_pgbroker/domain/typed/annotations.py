@@ -7,7 +7,7 @@ from collections import abc
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from enum import Enum
 from functools import lru_cache
-from types import GenericAlias, SimpleNamespace
+from types import GenericAlias, SimpleNamespace, UnionType
 from typing import (
     Annotated,
     Any,
@@ -21,10 +21,12 @@ from typing import (
     is_typeddict,
 )
 
-from django_pgbroker.domain.typed.supported_types import SCALARS, find_scalar, is_pydantic, is_record
+from django_pgbroker.domain.typed.supported_types import COLLECTIONS, SCALARS, find_scalar, is_pydantic, is_record
 
 if sys.version_info >= (3, 14):
     from annotationlib import Format
+
+MAPPINGS = (dict, Mapping, abc.MutableMapping)
 
 #: These are understood even if they are imported only under ``TYPE_CHECKING``.
 _STANDARD_NAMES = {
@@ -95,11 +97,25 @@ def needs_annotation(kind: type) -> bool:
 
 def is_typed(kind: type) -> bool:
     """Return whether a class is supported, but is not a JSON type."""
-    return kind is tuple or find_scalar(kind) is not None or needs_annotation(kind)
+    is_collection = kind is not list and kind in (*COLLECTIONS.values(), abc.Set, abc.MutableSet)
+    return is_collection or find_scalar(kind) is not None or needs_annotation(kind)
 
 
-def walk_classes(hints: Iterable[Any]) -> Iterator[type]:
-    """Yield the classes in annotations, in their fields and among their loaded subclasses."""
+def has_typed_keys(origin: Any, parts: tuple[Any, ...]) -> bool:
+    """Return whether an annotation is a mapping whose keys can't be plain strings."""
+    if origin not in MAPPINGS or not parts or parts[0] is str:
+        return False
+    kinds = {kind for kind, _ in _walk(parts[:1])} - {UnionType}
+    return kinds.isdisjoint({str, Any, object}) and any(kind in (int, float, bool) or is_typed(kind) for kind in kinds)
+
+
+def has_types(hint: Any) -> bool:
+    """Return whether an annotation contains anything that JSON lacks."""
+    return any(is_typed(kind) or has_typed_keys(kind, parts) for kind, parts in _walk([hint]))
+
+
+def _walk(hints: Iterable[Any]) -> Iterator[tuple[type, tuple[Any, ...]]]:
+    """Yield the classes in annotations, in their fields and among their loaded subclasses, with their arguments."""
     pending = list(hints)
     seen: list[Any] = []  # Not every annotation is hashable.
     while pending:
@@ -110,9 +126,11 @@ def walk_classes(hints: Iterable[Any]) -> Iterator[type]:
         origin, parts = split(hint)
         pending += map(type, parts) if origin is Literal else parts
         if isinstance(origin, type):
-            yield origin
+            yield origin, parts
             if is_record(origin) or is_typeddict(origin):
                 pending += field_hints(origin).values()
+            elif is_pydantic(origin):
+                pending += [each.annotation for each in origin.model_fields.values()]  # type: ignore[attr-defined]
             if needs_annotation(origin):
                 pending += type.__subclasses__(origin)
 
@@ -122,11 +140,25 @@ def class_name(kind: type) -> str:
     return f"{kind.__module__}:{kind.__qualname__}"
 
 
-class KnownClasses:
-    """The classes that a payload may name: those in the annotations that ``hints`` returns. Nothing is imported."""
+def find_imported(name: str) -> type | None:
+    """Return the class with a stored name, if its module is already imported."""
+    module, _, qualified = name.partition(":")
+    found: Any = sys.modules.get(module)
+    for part in qualified.split("."):
+        found = getattr(found, "__dict__", {}).get(part)  # getattr() could trigger an import.
+    return found if issubclass(type(found), type) else None
 
-    def __init__(self, hints: Callable[[], Iterable[Any]]) -> None:
+
+class KnownClasses:
+    """The classes that a payload may name: those in the annotations that ``hints`` returns. Nothing is imported.
+
+    Args:
+        allows_imported: Also allow any class that is already imported, for values that a job itself has saved.
+    """
+
+    def __init__(self, hints: Callable[[], Iterable[Any]], *, allows_imported: bool = False) -> None:
         self._hints = hints
+        self.allows_imported = allows_imported
         self._cached = lru_cache(maxsize=256)(self._search)
 
     def find(self, name: str) -> type | None:
@@ -135,8 +167,10 @@ class KnownClasses:
         return self._cached(name, len(sys.modules))
 
     def _search(self, name: str, _modules: int) -> type | None:
+        if self.allows_imported and (imported := find_imported(name)) and needs_annotation(imported):
+            return imported
         moved = {}
-        for kind in filter(needs_annotation, walk_classes(self._hints())):
+        for kind in filter(needs_annotation, (kind for kind, _ in _walk(self._hints()))):
             if class_name(kind) == name:
                 return kind
             if kind.__qualname__ == name.partition(":")[2]:

@@ -1,6 +1,6 @@
 """Compare values with their annotations, and convert plain JSON to the annotated types."""
 
-from collections.abc import Callable, Collection, Iterable, Mapping, MutableMapping, MutableSequence, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, MutableSequence, MutableSet, Sequence, Set
 from datetime import datetime, tzinfo
 from decimal import Decimal
 from enum import EnumType
@@ -8,14 +8,15 @@ from functools import reduce
 from types import NoneType, UnionType
 from typing import Any, Literal, NamedTuple, TypeAliasType, Union, get_args, get_origin, is_typeddict
 
-from django_pgbroker.domain.payload import TYPES_KEY, member_path
+from django_pgbroker.domain.payload import TYPES_KEY, member_path, read_json
 from django_pgbroker.domain.text import abridge, bounded_str
-from django_pgbroker.domain.typed.annotations import field_hints, is_typed, split
+from django_pgbroker.domain.typed.annotations import MAPPINGS, field_hints, has_typed_keys, is_typed, split
+from django_pgbroker.domain.typed.pydantic_models import load_model
 from django_pgbroker.domain.typed.serialization import without_types
-from django_pgbroker.domain.typed.supported_types import Scalar, find_scalar, is_pydantic, is_record, load_model
+from django_pgbroker.domain.typed.supported_types import Scalar, find_scalar, is_pydantic, is_record
 
 _SEQUENCES = (list, tuple, Sequence, MutableSequence, Collection, Iterable)
-_MAPPINGS = (dict, Mapping, MutableMapping)
+_SETS = (set, frozenset, Set, MutableSet)
 _UNIONS = (Union, UnionType)
 
 #: A float keeps this many digits of the number that was typed.
@@ -127,7 +128,7 @@ class _Converter:
         return zip(range(len(value)), item_hints(origin, parts, len(value)), strict=False)
 
     # Loops instead of any() and all() leave enough stack for the deepest valid value.
-    def _compare(self, value: Any, origin: Any, parts: tuple[Any, ...]) -> bool:
+    def _compare(self, value: Any, origin: Any, parts: tuple[Any, ...]) -> bool:  # noqa: PLR0911
         if origin in _UNIONS:
             for part in parts:  # noqa: SIM110
                 if self.matches(value, part):
@@ -135,11 +136,15 @@ class _Converter:
             return False
         if origin is Literal:
             return any(type(value) is type(part) and value == part for part in parts)
-        is_sequence, is_mapping = origin in _SEQUENCES, origin in _MAPPINGS or is_typeddict(origin)
+        if origin in _SETS:
+            return isinstance(value, origin) and all(self.matches(each, parts[0] if parts else Any) for each in value)
+        is_sequence, is_mapping = origin in _SEQUENCES, origin in MAPPINGS or is_typeddict(origin)
         if (is_sequence and isinstance(value, list | tuple)) or (is_mapping and isinstance(value, Mapping)):
             for key, each in self._list_parts(value, origin, parts):
                 if not self.matches(value[key], each):
                     return False
+            if has_typed_keys(origin, parts):
+                return all(self.matches(key, parts[0]) for key in value)
             return is_mapping or isinstance(value, origin)
         if origin in (str, int, float, bool, NoneType, list, dict) or (isinstance(origin, type) and is_typed(origin)):
             is_flag_for_number = self._in_depth and type(value) is bool and origin in (int, float)
@@ -172,17 +177,20 @@ class _Converter:
 
     def _build(self, value: Any, hint: Any) -> Any:
         origin, parts = self._split(hint)
-        is_sequence = origin in _SEQUENCES and isinstance(value, list | tuple)
-        is_mapping = isinstance(value, Mapping) and (origin in _MAPPINGS or is_typeddict(origin) or is_record(origin))
+        is_sequence = origin in (*_SEQUENCES, *_SETS) and isinstance(value, list | tuple)
+        is_mapping = isinstance(value, Mapping) and (origin in MAPPINGS or is_typeddict(origin) or is_record(origin))
         members = {}
         for key, each in self._list_parts(value, origin, parts) if is_sequence or is_mapping else ():
             try:
                 members[key] = self.convert(value[key], each)
             except Mismatch as error:
                 raise Mismatch(str(error), error.expected, (key, *error.keys)) from None
-        if is_sequence:
-            return (tuple if origin is tuple else list)(members.values())
+        if is_mapping and has_typed_keys(origin, parts):
+            return self._convert_keys(members, parts[0])
         try:
+            if is_sequence:
+                kind = origin if origin in (tuple, frozenset) else set if origin in _SETS else list
+                return kind(members.values())
             if is_mapping:
                 return origin(**members) if is_record(origin) else members
             if is_pydantic(origin):
@@ -195,6 +203,22 @@ class _Converter:
             expected = self._describe(hint)
             raise Mismatch(f"Not a valid {expected}: {abridge(bounded_str(error), 300)}", expected) from error
         raise self._refuse(value, hint)
+
+    def _convert_keys(self, members: dict[Any, Any], hint: Any) -> dict[Any, Any]:
+        """A key is a string in JSON. For a type such as ``int``, that string is JSON itself."""
+        converted = {}
+        for key, member in members.items():
+            try:
+                found = self.convert(key, hint)
+            except Mismatch as error:
+                try:
+                    found = self.convert(read_json(key), hint)
+                except (TypeError, ValueError):
+                    raise Mismatch(f"Invalid key. {error}", error.expected, (key,)) from None
+            if found in converted:
+                raise Mismatch("An earlier key has the same value", self._describe(hint), (key,))
+            converted[found] = member
+        return converted
 
     def _find_member(self, kind: Any, value: Any) -> Any:
         if kind not in self._enum_values:
@@ -240,7 +264,7 @@ def item_hints(origin: Any, parts: tuple[Any, ...], length: int) -> list[Any]:
 def member_hints(
     origin: Any, parts: tuple[Any, ...], keys: Iterable[str], find_hints: Callable[[type], dict[str, Any]]
 ) -> dict[str, Any]:
-    if origin in _MAPPINGS:
+    if origin in MAPPINGS:
         return dict.fromkeys(keys, parts[-1] if parts else Any)
     hints = find_hints(origin)
     return {key: hints.get(key, Any) for key in keys}

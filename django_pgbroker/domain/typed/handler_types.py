@@ -9,7 +9,7 @@ from typing import Any
 from django_pgbroker.domain.arguments import Encrypted, HandlerSignature
 from django_pgbroker.domain.errors import ConfigurationError, InvalidPayload, show_value
 from django_pgbroker.domain.payload import member_path
-from django_pgbroker.domain.typed.annotations import KnownClasses, evaluate, is_typed, walk_classes
+from django_pgbroker.domain.typed.annotations import KnownClasses, evaluate, has_types
 from django_pgbroker.domain.typed.conversion import Entered, Mismatch, convert, matches
 from django_pgbroker.domain.typed.serialization import decode
 
@@ -45,7 +45,7 @@ class HandlerTypes:
     def typed_parameters(self) -> dict[str, Any]:
         """The annotations of the parameters that contain a type that JSON lacks."""
         hints = self.hints()
-        return {name: hints[name] for name in self._signature.names if any(map(is_typed, walk_classes([hints[name]])))}
+        return {name: hints[name] for name in self._signature.names if has_types(hints[name])}
 
     def find_mismatches(self, arguments: Mapping[str, object]) -> Iterator[str]:
         """Describe each argument that will not arrive as its annotated type."""
@@ -75,7 +75,7 @@ class HandlerTypes:
     @cached_property
     def _typed_keywords(self) -> Any:
         hint = self.hints().get("**")
-        return hint if any(map(is_typed, walk_classes([hint]))) else None
+        return hint if has_types(hint) else None
 
     def restore(self, stored: Mapping[str, Any], version: int | None = None, *, lenient: bool = False) -> Any:
         """Return the handler's arguments for their stored form, upcast from ``version`` if it is given.

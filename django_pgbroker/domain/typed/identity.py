@@ -16,7 +16,10 @@ from typing import Any, Literal, Union, is_typeddict
 from django_pgbroker.domain.payload import TYPES_KEY, VALUE_KEY
 from django_pgbroker.domain.typed.annotations import class_name, field_hints, needs_annotation, split
 from django_pgbroker.domain.typed.conversion import item_hints, member_hints
-from django_pgbroker.domain.typed.supported_types import dump_model, dump_record, find_scalar, is_pydantic, is_record
+from django_pgbroker.domain.typed.encoder import name_keys
+from django_pgbroker.domain.typed.pydantic_models import dump_model
+from django_pgbroker.domain.typed.serialization import without_types
+from django_pgbroker.domain.typed.supported_types import dump_record, find_scalar, is_pydantic, is_record
 
 _EXACT = Context(MAX_PREC, Emin=MIN_EMIN, Emax=MAX_EMAX, traps=[])
 _JSON = json.JSONEncoder(sort_keys=True, separators=(",", ":"))
@@ -96,20 +99,36 @@ def _take_apart(value: Any, origin: Any, parts: tuple[Any, ...], distinguish: Di
     if isinstance(value, Enum):
         return identify(value.value), class_name(kind)
     if is_pydantic(kind):
-        return dump_model(value, _identify_field), class_name(kind)
+        return _identify_model(value), class_name(kind)
     if is_record(kind):
         fields = dump_record(value)
         data = {name: identify_part(each, _field_hints(kind).get(name, Any)) for name, each in fields.items()}
         return [*data.values()] if isinstance(value, tuple) else data, class_name(kind)
     if isinstance(value, Mapping):
         hints = member_hints(origin if is_typeddict(origin) else dict, parts, value, _field_hints)
-        return {name: identify_part(value[name], hint) for name, hint in hints.items()}, None
+        return _name_members({name: identify_part(value[name], hint) for name, hint in hints.items()})
+    if isinstance(value, set | frozenset):
+        return sorted(map(identify_part, value, item_hints(origin, parts, len(value))), key=write_identity), "set"
     if isinstance(value, list | tuple):
         items = list(map(identify_part, value, item_hints(origin, parts, len(value))))
         return items, "tuple" if isinstance(value, tuple) else None
     if scalar := find_scalar(kind):
         return _write_decimal(value) if isinstance(value, Decimal) else scalar.write(_in_utc(value)), scalar.tag
     return value, None
+
+
+def _name_members(members: dict[Any, Any]) -> tuple[dict[str, Any], str | None]:
+    if all(isinstance(name, str) for name in members):
+        return members, None
+    keys = [(identify(name), None if isinstance(name, str) else "typed") for name in members]
+    return dict(zip(name_keys(keys), members.values(), strict=True)), "dict"
+
+
+def _identify_model(model: Any) -> Any:
+    try:
+        return dump_model(model, _identify_field)
+    except ValueError:  # pydantic has no JSON for a field, such as binary data.
+        return without_types(model)
 
 
 def _identify_field(data: Any, value: Any) -> Any:

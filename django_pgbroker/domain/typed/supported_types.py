@@ -1,18 +1,20 @@
-"""Convert the supported types to and from JSON: standard scalars, dataclasses, named tuples and pydantic models.
-
-pydantic is never imported.
-"""
+"""Convert the supported types to and from JSON: standard scalars, dataclasses and named tuples."""
 
 import dataclasses
-import json
 import re
 import sys
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from datetime import date, datetime, time, timedelta
+from base64 import b64decode, b64encode
+from collections.abc import Callable, Mapping
+from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from decimal import Decimal
 from typing import Any, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
+
+from django_pgbroker.domain.errors import InvalidPayload
+
+#: The types that are stored as an array, by their tags.
+COLLECTIONS: dict[str, Any] = {"list": list, "tuple": tuple, "set": set, "frozenset": frozenset}
 
 _SECONDS = re.compile(r"(-?)(?:PT)?([\d.]+)S?")
 _DURATION = re.compile(r"(-?)P(?=.)(?:(\d+)W)?(?:(\d+)D)?(?:T(?=.)(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(?:\.(\d{1,6}))?S)?)?")
@@ -42,74 +44,9 @@ def load_record(kind: Any, values: Mapping[str, Any]) -> Any:
 
 
 def is_pydantic(kind: type) -> bool:
-    """Return whether a class is a model of pydantic 2."""
+    """Return whether a class is a model of pydantic 2, without importing it."""
     base = getattr(sys.modules.get("pydantic.main"), "BaseModel", None)
     return base is not None and hasattr(base, "model_dump_json") and base in kind.__mro__
-
-
-def dump_model(model: Any, write: Callable[[Any, Any], Any] = lambda data, _: data) -> Any:
-    """Return a pydantic model as plain JSON values. Sets are sorted, because their order differs between processes.
-
-    Args:
-        write: Receives the JSON and the original of each single value, and returns the JSON to use.
-    """
-    return _rewrite(json.loads(model.model_dump_json(by_alias=False, round_trip=True)), model, write)
-
-
-def _rewrite(data: Any, value: Any, write: Callable[[Any, Any], Any]) -> Any:
-    if getattr(type(value), "__pydantic_root_model__", False):
-        value = value.root
-    if not isinstance(data, dict | list):
-        return write(data, value)
-    if isinstance(data, dict) and not isinstance(value, Mapping):
-        return {name: _rewrite(each, getattr(value, name, None), write) for name, each in data.items()}
-    if not isinstance(value, Collection) or len(value) != len(data):  # The model has a serializer of its own.
-        return data
-    if isinstance(data, dict):
-        pairs = zip(data.items(), value.values(), strict=True)  # type: ignore[attr-defined]
-        return {name: _rewrite(each, part, write) for (name, each), part in pairs}
-    items = [_rewrite(each, part, write) for each, part in zip(data, value, strict=True)]
-    return sorted(items, key=json.dumps) if isinstance(value, set | frozenset) else items
-
-
-def list_unset(model: Any) -> list[str]:
-    """Return the paths of the fields that were left at their defaults, which ``exclude_unset`` depends on."""
-    return [
-        f"{path}{name}"
-        for path, each in _walk_models(model, "")
-        for name in type(each).model_fields
-        if name not in each.model_fields_set
-    ]
-
-
-def load_model(kind: Any, data: Any, unset: Sequence[str] = ()) -> Any:
-    """Validate the output of ``dump_model()``."""
-    model = kind.model_validate_json(json.dumps(data), by_alias=False, by_name=True)
-    for name in _find_ignored(data, dump_model(model)):
-        raise ValueError(f"{kind.__qualname__} has no field {name!r}")
-    if paths := set(unset):
-        for path, each in _walk_models(model, ""):
-            each.model_fields_set.difference_update([name for name in each.model_fields_set if path + name in paths])
-    return model
-
-
-def _find_ignored(given: Any, kept: Any) -> Iterator[str]:
-    """Yield the fields that pydantic dropped. It ignores unknown fields, which would lose a renamed field's value."""
-    if isinstance(given, dict) and isinstance(kept, dict):
-        for name, value in given.items():
-            yield from _find_ignored(value, kept[name]) if name in kept else [name]
-    elif isinstance(given, list) and isinstance(kept, list):
-        for pair in zip(given, kept, strict=False):
-            yield from _find_ignored(*pair)
-
-
-def _walk_models(value: Any, path: str) -> Iterator[tuple[str, Any]]:
-    if is_pydantic(type(value)):
-        yield path, value
-        value = {name: getattr(value, name) for name in type(value).model_fields}
-    if isinstance(value, dict | list | tuple):
-        for key, part in value.items() if isinstance(value, dict) else enumerate(value):
-            yield from _walk_models(part, f"{path}{key}.")
 
 
 class Scalar(NamedTuple):
@@ -137,6 +74,10 @@ def _read_duration(text: str) -> timedelta:
     return -value if found[1] else value
 
 
+def _write_bytes(value: bytes) -> str:
+    return b64encode(value).decode()
+
+
 SCALARS: dict[type, Scalar] = {
     UUID: Scalar("uuid", UUID.__str__, UUID),
     Decimal: Scalar("decimal", Decimal.__str__, Decimal),
@@ -144,6 +85,8 @@ SCALARS: dict[type, Scalar] = {
     date: Scalar("date", date.isoformat, date.fromisoformat),
     time: Scalar("time", time.isoformat, time.fromisoformat),
     timedelta: Scalar("timedelta", _write_duration, _read_duration),
+    bytes: Scalar("bytes", _write_bytes, lambda text: b64decode(text, validate=True)),
+    bytearray: Scalar("bytearray", _write_bytes, lambda text: bytearray(b64decode(text, validate=True))),
 }
 SCALARS_BY_TAG = {scalar.tag: scalar for scalar in SCALARS.values()}
 
@@ -153,8 +96,38 @@ def find_scalar(kind: type) -> Scalar | None:
     return next((SCALARS[base] for base in kind.__mro__ if base in SCALARS), None)
 
 
-def in_zone(value: datetime | time, name: str) -> datetime | time:
-    """Replace a UTC offset with a named time zone. The point in time is kept even if the zone's rules have changed."""
-    zone = ZoneInfo(name)
-    local = value.replace(tzinfo=zone)
-    return value.astimezone(zone) if isinstance(value, datetime) and local.utcoffset() != value.utcoffset() else local
+def describe_scalar(scalar: Scalar, value: Any) -> str | list[Any]:
+    """Return a scalar's stored type, with the parts of a time that its ISO 8601 text lacks."""
+    if scalar.tag not in ("datetime", "time"):
+        return scalar.tag
+    zone, name = _describe_zone(value.tzinfo)
+    fold = value.fold if value.fold and value.replace(fold=0).utcoffset() == value.utcoffset() else 0
+    if fold or name is not None:
+        return [scalar.tag, zone, fold, name]
+    return [scalar.tag, zone] if zone else scalar.tag
+
+
+def _describe_zone(zone: tzinfo | None) -> tuple[str | None, str | None]:
+    """Return the key of a zone with rules, or the name that a fixed offset was given."""
+    if zone is None or zone is UTC:
+        return None, None
+    if key := getattr(zone, "key", None) or getattr(zone, "zone", None):  # The second is the name in pytz.
+        return ZoneInfo(key).key, None
+    if (offset := zone.utcoffset(None)) is None:
+        raise InvalidPayload(
+            "", f"The rules of a {type(zone).__name__} time zone would be lost. Use value.astimezone(ZoneInfo(name))."
+        )
+    name = zone.tzname(None)
+    return None, name if type(zone) is timezone and name != timezone(offset).tzname(None) else None
+
+
+def in_zone(value: datetime | time, zone: str | None, fold: int = 0, name: str | None = None) -> datetime | time:
+    """Undo ``describe_scalar()``. The point in time is kept even if the zone's rules have changed."""
+    offset = value.utcoffset()
+    if zone is None:
+        is_named = name is not None and offset is not None
+        return value.replace(fold=fold, tzinfo=timezone(offset, name) if is_named else value.tzinfo)  # type: ignore[arg-type]
+    for each in (fold, 1):
+        if (local := value.replace(tzinfo=ZoneInfo(zone), fold=each)).utcoffset() == offset:
+            return local
+    return value.astimezone(ZoneInfo(zone)) if isinstance(value, datetime) else local.replace(fold=fold)

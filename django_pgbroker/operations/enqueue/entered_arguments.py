@@ -103,10 +103,13 @@ def _check_size(job_type: JobType, arguments: dict[str, Any]) -> None:
         container, depth = pending.pop()
         if depth > MAX_DEPTH:
             raise InvalidPayload("arguments", f"The value is nested more than {MAX_DEPTH} levels deep. Flatten it.")
-        for part in (*container, *container.values()) if type(container) is dict else container:
-            size += len(part) + 3 if type(part) is str else 2
-            if size > limit:
-                hint = f"The JSON exceeds the limit of {limit:,} bytes. Store the data elsewhere and pass a reference."
-                raise explain_size_limit(PayloadTooLarge("arguments", hint), settings)
-            if type(part) in (dict, list):
+        size += 2 * len(container)
+        parts = () if size > limit else (*container, *container.values()) if type(container) is dict else container
+        for part in parts:
+            if type(part) is str:
+                size += len(part) + 1
+            elif type(part) in (dict, list):
                 pending.append((part, depth + 1))
+        if size > limit:
+            hint = f"The JSON exceeds the limit of {limit:,} bytes. Store the data elsewhere and pass a reference."
+            raise explain_size_limit(PayloadTooLarge("arguments", hint), settings)

@@ -15,6 +15,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, TYPES_KEY
+from django_pgbroker.domain.typed.serialization import without_order
 from django_pgbroker.operations.enqueue.deduplicate import Stored
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.payloads import FILE_NAME, find_small_limit, using_storage
@@ -73,7 +74,7 @@ def _write_file(gateway: CallerGateway, job_id: int, text: str) -> str:
 
 def _shorten(job_type: str, text: str, file: str) -> str:
     """Keep the arguments that limits read in SQL, and short ones that identify the job in the admin."""
-    arguments = json.loads(text)
+    arguments = without_order(json.loads(text))
     types = arguments.pop(TYPES_KEY, {})
     tokens = arguments.pop(ENCRYPTED_KEY, None)
     known = registry.find(job_type)

@@ -130,7 +130,7 @@ def _make_request_key(
     job_type: JobType, arguments: Mapping[str, object], options: JobOptions, tenant: str, group_id: int | None
 ) -> JobKey:
     compared = None if options.idempotency_conflict == "ignore" else arguments
-    request, *former = describe_request(job_type, compared, group_id)
+    request, *former = describe_request(job_type, compared, group_id, tenant)
     key = make_idempotency_key(options.idempotency_key, tenant, get_settings().idempotency_seconds, request)
     return key._replace(former=tuple(map(hash_request, former)))
 

@@ -162,7 +162,9 @@ class RunGroupHandle:
             found = find_parent_results(gateway, MAX_RESULTS + 1, group_id=self._row_id)
             if not found and find_run_group(gateway, group_id=self._row_id) is None:
                 raise self._describe_missing()
-        return collect_results(found, MAX_RESULTS, f"Run group {self.name!r} has", registry.load_result)
+        results = collect_results(found, MAX_RESULTS, f"Run group {self.name!r} has", registry.load_result)
+        list(results)  # Raises if one is missing.
+        return results
 
     async def aresults(self) -> ParentResults:
         """Async version of `results()`."""

@@ -1,10 +1,12 @@
 """Send workflow signals, which unblock the jobs that wait for them."""
 
+from functools import partial
+
 from asgiref.sync import sync_to_async
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.payload import encode_saved_value
+from django_pgbroker.domain.typed.serialization import encode_separately
 from django_pgbroker.domain.validation import read_required_text
 from django_pgbroker.operations.actions.permissions import require
 from django_pgbroker.operations.actions.runner import ActionRun
@@ -12,7 +14,9 @@ from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.operations.databases import alias_for_tenant, open_caller_gateway
 from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
 from django_pgbroker.operations.workflows.signal_locks import lock_signals
+from django_pgbroker.registry import registry
 from django_pgbroker.runtime.db.notifier import notify_each_on_commit
+from django_pgbroker.runtime.db.savepoints import limiting_savepoints
 from django_pgbroker.runtime.names import insert_for_tenant
 from django_pgbroker.store.errors import wrapping_database_errors
 from django_pgbroker.store.gateway import CallerGateway
@@ -45,7 +49,7 @@ def send_signal(
 
     Args:
         name: The signal's name, up to 200 characters.
-        payload: A JSON value that the waiting handlers can read, up to `PAYLOAD_LIMIT_BYTES`.
+        payload: Any value that could be an argument, for the waiting handlers to read.
         tenant: The tenant whose jobs receive the signal. Defaults to the active tenant, then `"default"`.
         actor: A Django user, whose permissions are checked, or a trusted name. The signal is recorded in the audit log
             only if you pass an actor.
@@ -59,7 +63,7 @@ def send_signal(
     Raises:
         InvalidOption: An argument is invalid.
         InvalidName: The tenant name is invalid.
-        InvalidPayload: The payload cannot be stored as JSON, or is too large.
+        InvalidPayload: The payload cannot be stored, or is too large.
         NotPermitted: The user does not have permission for this action.
         EnqueueConflict: A concurrent transaction conflicts with this one. Retry your transaction.
         BrokerDatabaseError: A database error occurred. Nothing was changed.
@@ -78,10 +82,14 @@ def send_signal(
     requester = None if actor is None else read_actor(actor, source, reason)
     if requester is not None:
         require(requester, actions.SEND_SIGNAL, tenant=owner)
-    text = None if payload is None else encode_saved_value(payload, "payload", settings.payload_limit_bytes)
+    text, types = encode_separately(payload, "payload", settings.payload_limit_bytes, registry.classes)
     gateway = open_caller_gateway(using or choose_workflow_connection(alias_for_tenant(owner), "A signal"))
-    with wrapping_database_errors(f"send signal {checked_name!r}"), gateway.all_or_nothing():
-        woken = _send(gateway, owner, checked_name, text, requester)
+    with (
+        wrapping_database_errors(f"send signal {checked_name!r}"),
+        limiting_savepoints(gateway),
+        gateway.all_or_nothing(),
+    ):
+        woken = _send(gateway, owner, checked_name, None if payload is None else text, requester, types=types)
     if woken is None:
         return False
     notify_each_on_commit(gateway, woken)
@@ -105,12 +113,19 @@ async def asend_signal(
 
 
 def _send(
-    gateway: CallerGateway, tenant: str, name: str, payload: str | None, requester: Actor | None
+    gateway: CallerGateway,
+    tenant: str,
+    name: str,
+    payload: str | None,
+    requester: Actor | None,
+    *,
+    types: str | None,
 ) -> frozenset[str] | None:
     """Return the queues that have new pending jobs, or ``None`` if the signal was already sent."""
     sent_by = requester.name if requester else None
     lock_signals(gateway, tenant, [name], is_sending=True)
-    tenant_id, is_new = insert_for_tenant(gateway, tenant, lambda: add_signal(gateway, tenant, name, payload, sent_by))
+    insert = partial(add_signal, gateway, tenant, name, payload, sent_by, types=types)
+    tenant_id, is_new = insert_for_tenant(gateway, tenant, insert)
     if not is_new:
         return None
     satisfied = satisfy_edges(gateway, find_signal_edges(gateway, tenant_id, name, _BATCH))

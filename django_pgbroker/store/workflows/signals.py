@@ -16,11 +16,12 @@ class SatisfiedEdges(NamedTuple):
 
 
 class SentSignal(NamedTuple):
-    """A signal that a job waited for. The payload is JSON text."""
+    """A signal that a job waited for. The payload and its types are JSON text."""
 
     name: str
     payload: str | None
     sent_at: datetime
+    types: str | None = None
 
 
 class MissedSignals(NamedTuple):
@@ -58,14 +59,21 @@ def find_edges_of_sent_signals(gateway: CallerGateway, tenant: str, names: Colle
 
 
 def add_signal(
-    gateway: CallerGateway, tenant: str, name: str, payload: str | None, sent_by: str | None
+    gateway: CallerGateway,
+    tenant: str,
+    name: str,
+    payload: str | None,
+    sent_by: str | None,
+    *,
+    types: str | None = None,
 ) -> tuple[int, bool] | None:
     """Store a signal with its payload as JSON text. Call ``take_signal_locks()`` first, in the same transaction.
 
     Return the tenant's ID and whether the signal is new, or ``None`` if the tenant doesn't exist. Sending a signal
     again changes nothing.
     """
-    rows = gateway.fetch("add_signal", {"tenant": tenant, "name": name, "payload": payload, "sent_by": sent_by})
+    params = {"tenant": tenant, "name": name, "payload": payload, "types": types, "sent_by": sent_by}
+    rows = gateway.fetch("add_signal", params)
     return (int(rows[0][0]), bool(rows[0][1])) if rows else None
 
 

@@ -44,7 +44,7 @@ limit %(batch)s::int;
 
 -- name: add_signal
 -- purpose: store a signal, unless it was already sent
--- params:  tenant, name text; payload jsonb; sent_by text (or null)
+-- params:  tenant, name text; payload, types jsonb; sent_by text (or null)
 -- returns: id of the tenant, whether the signal is new; no row when the tenant does not exist
 -- moves:
 -- locks:   the new row
@@ -55,8 +55,8 @@ with owner as materialized (
     where name = %(tenant)s
 ),
 stored as (
-    insert into pgbroker.signal (tenant_id, name, payload, sent_by)
-    select owner.id, %(name)s::text, %(payload)s::jsonb, %(sent_by)s::text
+    insert into pgbroker.signal (tenant_id, name, payload, payload_types, sent_by)
+    select owner.id, %(name)s::text, %(payload)s::jsonb, %(types)s::jsonb, %(sent_by)s::text
     from owner
     on conflict (tenant_id, name) do nothing
     returning id
@@ -257,7 +257,7 @@ select
 -- name: find_signals_of_job
 -- purpose: read the signals that a job waited for and that were sent
 -- params:  id bigint
--- returns: name, payload as text, sent_at
+-- returns: name, payload as text, sent_at, the payload's types as text
 -- moves:
 -- locks:
 -- index:   job_dependency_child, signal_name_key
@@ -266,10 +266,10 @@ with edge as materialized (
     from pgbroker.job_dependency
     where job_id = %(id)s::bigint and signal is not null
 )
-select edge.signal, sent.payload::text, sent.sent_at
+select edge.signal, sent.payload::text, sent.sent_at, sent.payload_types::text
 from edge
 cross join lateral (
-    select payload, sent_at
+    select payload, sent_at, payload_types
     from pgbroker.signal
     where signal.tenant_id = edge.tenant_id and signal.name = edge.signal
     offset 0

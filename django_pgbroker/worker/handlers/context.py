@@ -116,7 +116,7 @@ class JobContext:
 
         Raises:
             TooManyResults: There are more than 10,000 results.
-            ResultNotStored: A dependency completed, but its result could not be stored.
+            ResultNotStored: You read a result that could not be stored, or none of the results could be.
         """
         return self._read(read_parent_results, "aresults")
 
@@ -221,7 +221,6 @@ class JobContext:
         Raises:
             InvalidName: The name is invalid.
             InvalidOption: The step was already entered in this attempt.
-            InvalidPayload: The result is not JSON-serializable.
             JobStopped: The handler should stop (on entry) or has lost its lease (on exit).
 
         Examples:
@@ -237,12 +236,13 @@ class JobContext:
     def run_step[**P, T](self, name: str, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Call `function(*args, **kwargs)` as a `step()` and return its result.
 
-        If an earlier attempt finished the step, return the saved result without calling the function.
+        If an earlier attempt finished the step, return the saved result without calling the function. If that result
+        could not be stored, return an object that raises `ResultNotStored` when you use it.
         """
         with self.step(name) as step:
             if step.is_new:
                 step.result = function(*args, **kwargs)
-        return cast("T", step.result)
+        return cast("T", step._result)
 
     async def arun_step[**P, T](
         self, name: str, function: Callable[P, Awaitable[T]], *args: P.args, **kwargs: P.kwargs
@@ -251,11 +251,15 @@ class JobContext:
         async with self.step(name) as step:
             if step.is_new:
                 step.result = await function(*args, **kwargs)
-        return cast("T", step.result)
+        return cast("T", step._result)
 
     @property
     def cursor(self) -> Any:
-        """The last value passed to `save_cursor()` in any attempt, or `None`."""
+        """The last value passed to `save_cursor()` in any attempt, or `None`.
+
+        Raises:
+            ResultNotStored: An earlier attempt saved a value that could not be stored.
+        """
         self._step_store.read()
         return self._step_store.cursor
 
@@ -271,10 +275,9 @@ class JobContext:
         raise `JobStopped` there, because that would roll back the save. Call `raise_if_stopped()` after the block.
 
         Args:
-            value: The position. Must be JSON-serializable.
+            value: The position, as any value that could be an argument.
 
         Raises:
-            InvalidPayload: The value is not JSON-serializable.
             JobStopped: The handler should stop. Raised after the cursor is saved.
         """
         self._step_store.save_cursor(value)

@@ -26,6 +26,7 @@ from django_pgbroker.domain.failures.exception_groups import choose_error
 from django_pgbroker.domain.failures.no_retry import asks_for_retry, can_repeat, forbid_retry, refuse_repeat
 from django_pgbroker.domain.failures.timeout_limit import limit_timeouts
 from django_pgbroker.domain.failures.tracebacks import walk_leaves
+from django_pgbroker.domain.missing_values import MissingValue
 from django_pgbroker.domain.names import is_delivery
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.redaction import Secrets, active_secrets
@@ -457,8 +458,8 @@ def _describe_open(aliases: Sequence[str]) -> str:
 
 def take_value(value: Any) -> Any:
     """Return a handler's result. A returned directive is raised, and a lazy value raises ``NothingRan``."""
-    if value is None:
-        return None
+    if value is None or type(value) is MissingValue:
+        return value
     if isinstance(value, Directive):
         raise value
     # A JobHandle is awaitable, but its job runs whether or not it is awaited.

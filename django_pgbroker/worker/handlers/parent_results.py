@@ -1,15 +1,15 @@
 """Load ``ctx.results`` and ``ctx.signals`` on the handler's own Django connection."""
 
-import json
 from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Any
 
+from django_pgbroker.domain.typed.serialization import decode_separately
 from django_pgbroker.domain.workflows.parent_results import MAX_RESULTS, ParentResults, collect_results
 from django_pgbroker.registry import registry
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.queries import find_parent_results
-from django_pgbroker.store.workflows.signals import find_signals_of_job
+from django_pgbroker.store.workflows.signals import SentSignal, find_signals_of_job
 
 
 def read_parent_results(database: str, job_id: int) -> ParentResults:
@@ -21,4 +21,8 @@ def read_parent_results(database: str, job_id: int) -> ParentResults:
 def read_signals(database: str, job_id: int) -> Mapping[str, Any]:
     """Return the payloads of the signals that a job waited for, by name."""
     sent = find_signals_of_job(CallerGateway(database), job_id)
-    return MappingProxyType({each.name: None if each.payload is None else json.loads(each.payload) for each in sent})
+    return MappingProxyType({each.name: _load_payload(each) for each in sent})
+
+
+def _load_payload(signal: SentSignal) -> Any:
+    return decode_separately(signal.payload or "null", signal.types, f"signals[{signal.name!r}]", registry.classes)

@@ -6,16 +6,26 @@ from typing import Any
 from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 
-from django_pgbroker.domain.errors import InvalidName, InvalidOption, show_value
-from django_pgbroker.domain.payload import encode_saved_value
+from django_pgbroker import telemetry
+from django_pgbroker.domain.attempt_results import REASON_LIMIT
+from django_pgbroker.domain.errors import InvalidName, InvalidOption, InvalidPayload, ResultNotStored, show_value
+from django_pgbroker.domain.missing_values import MissingValue, require
+from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
+from django_pgbroker.domain.typed.serialization import decode_separately, encode_separately
+from django_pgbroker.registry import registry
+from django_pgbroker.runtime.db.savepoints import limiting_savepoints
+from django_pgbroker.store.encoding import storable_text
 from django_pgbroker.store.gateway import CallerGateway, autocommit
-from django_pgbroker.store.progress import CURSOR, find_steps, record_step
+from django_pgbroker.store.progress import CURSOR, SavedValue, find_steps, record_step
 from django_pgbroker.worker.handlers.link import JobLink
 
 NAME_LIMIT = 200
 
 _LOST = Stop(StopKind.LOST, "lease lost; step or cursor not saved")
+
+#: The types of a value that could not be stored. The reason is stored in its place.
+_NOT_STORED = '{"is_missing": true}'
 
 
 class StepStore:
@@ -23,6 +33,9 @@ class StepStore:
 
     It uses the handler's Django connection, so inside ``transaction.atomic()`` a step commits with its writes. An
     atomic job writes none: they would be rolled back or deleted with it, and only cause serialization failures.
+
+    The work is done by the time its value is saved. So a value that can't be stored raises nothing, and only a later
+    attempt that uses the value fails.
     """
 
     def __init__(
@@ -34,7 +47,10 @@ class StepStore:
         self._database = database
         self._limit = limit_bytes
         self._is_atomic = is_atomic
-        self._known: dict[str, Any] = {}
+        #: The cursor, and the steps of earlier attempts. A large value is ``None``, and is read when it is needed.
+        self._known: dict[str, SavedValue | None] = {}
+        self._cursor: Any = None
+        self._last_warning: tuple[str, str] | None = None
         self._is_read = False
         #: The steps that were entered in this attempt.
         self._entered: set[str] = set()
@@ -43,24 +59,32 @@ class StepStore:
         if not self._is_read:
             # The worker marks the job, because the handler's transaction would lock its row for too long.
             self._link.mark_has_steps(self._job_id, self._lease_token)
-            gateway = CallerGateway(self._database)
-            with autocommit(gateway.connection):
-                found = find_steps(gateway, self._job_id)
-            self._known = {name: json.loads(text) for name, text in found.items()}
-            self._is_read = True
+            self._load(self._find())
 
     async def aread(self) -> None:
         if not self._is_read:
             await sync_to_async(self.read)()
 
+    def _find(self, name: str | None = None) -> dict[str, SavedValue | None]:
+        gateway = CallerGateway(self._database)
+        with autocommit(gateway.connection):
+            return find_steps(gateway, self._job_id, name)
+
+    def _load(self, known: dict[str, SavedValue | None]) -> None:
+        self._known = known
+        self._cursor = self.recall(CURSOR) if CURSOR in known else None
+        self._is_read = True
+
     @property
     def cursor(self) -> Any:
-        return self._known.get(CURSOR)
+        if (saved := self._known.get(CURSOR)) and saved.types != _NOT_STORED:
+            return require(self._decode(CURSOR, saved))  # A copy, because the handler may have changed its own.
+        return require(self._cursor)
 
     def save_cursor(self, value: object) -> None:
         """Save the cursor, then raise ``JobStopped`` if needed. A drain does not raise inside a transaction."""
         self.read()
-        self._store(CURSOR, value, "cursor")
+        self._known[CURSOR], self._cursor = self._store(CURSOR, value), value
         stop = self._link.find_stop(self._lease_token)
         is_final = stop is None or stop.kind is not StopKind.DRAINING or not self._is_in_transaction()
         if stop and is_final:
@@ -84,25 +108,64 @@ class StepStore:
         """Allow a failed step to be entered again."""
         self._entered.discard(name)
 
+    def needs_query(self, name: str) -> bool:
+        return name in self._known and self._known[name] is None
+
     def recall(self, name: str) -> Any:
-        return self._known[name]
+        """Return what an earlier attempt saved, or a ``MissingValue``."""
+        if (saved := self._known[name] or self._find(name).get(name)) is None:
+            raise JobStopped(_LOST)  # The job has finished without this claim, or has been edited.
+        return self._decode(name, saved)
+
+    def _decode(self, name: str, saved: SavedValue) -> Any:
+        try:
+            if saved.types != _NOT_STORED:
+                return decode_separately(*saved, "value", registry.saved_classes)
+            reason = json.loads(saved.text)
+        except InvalidPayload as error:
+            reason = str(error)
+        return MissingValue(f"{_describe(name)} of job {self._job_id} is unavailable ({reason.removesuffix('.')}).")
 
     def store(self, name: str, result: object) -> None:
-        """Save a finished step. Raises ``InvalidPayload``, or ``JobStopped`` if the lease is lost."""
+        """Save a finished step. Raises ``JobStopped`` if the lease is lost."""
         try:
-            self._store(name, result, f"step({name!r}).result")
+            self._store(name, result)
         except BaseException:
             self.forget(name)
             raise
 
-    def _store(self, name: str, value: object, path: str) -> None:
-        text = encode_saved_value(value, path, self._limit)
-        if not self._is_atomic:
-            gateway = CallerGateway(self._database)
-            with autocommit(gateway.connection):
-                if not record_step(gateway, self._job_id, self._lease_token, name, text):
-                    raise JobStopped(_LOST)
-        self._known[name] = json.loads(text)
+    def _store(self, name: str, value: object) -> SavedValue:
+        try:
+            saved = SavedValue(*encode_separately(value, "value", self._limit, registry.saved_classes))
+            self._write(name, saved)
+        except (InvalidPayload, ResultNotStored) as error:
+            reason = sanitise_text(f"not stored: {error}", REASON_LIMIT).encode("ascii", "backslashreplace").decode()
+            self._write(name, saved := SavedValue(json.dumps(reason), _NOT_STORED))
+            self._warn(name, reason)
+        return saved
+
+    def _write(self, name: str, saved: SavedValue) -> None:
+        if self._is_atomic:
+            return
+        gateway = CallerGateway(self._database)
+        with autocommit(gateway.connection):
+            gateway.connection.ensure_connection()
+            if any(text and storable_text(gateway.connection.connection, text) != text for text in saved):
+                raise InvalidPayload("value", "It contains characters that the database's encoding does not support.")
+            with limiting_savepoints(gateway):
+                is_saved = record_step(gateway, self._job_id, self._lease_token, name, saved.text, types=saved.types)
+        if not is_saved:
+            raise JobStopped(_LOST)
+
+    def _warn(self, name: str, reason: str) -> None:
+        if (name, reason) != self._last_warning:
+            self._last_warning = name, reason
+            message = f"{_describe(name)} of job {self._job_id} was {reason} A later attempt that uses it will fail."
+            telemetry.warning("result.not_stored", message, job_id=self._job_id)
+
+
+def _describe(name: str) -> str:
+    return "The cursor" if name == CURSOR else f"The result of step {name!r}"
 
 
 class Step:
@@ -125,8 +188,12 @@ class Step:
 
     @property
     def result(self) -> Any:
-        """The step's result, from this attempt or an earlier one. Defaults to `None`."""
-        return self._result
+        """The step's result, from this attempt or an earlier one. Defaults to `None`.
+
+        Raises:
+            ResultNotStored: An earlier attempt finished the step, but its result could not be stored.
+        """
+        return require(self._result)
 
     @result.setter
     def result(self, value: Any) -> None:
@@ -153,7 +220,7 @@ class Step:
 
     async def __aenter__(self) -> "Step":
         await self._step_store.aread()
-        return self._enter()
+        return await sync_to_async(self._enter)() if self._step_store.needs_query(self.name) else self._enter()
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         if error is None and self.is_new:

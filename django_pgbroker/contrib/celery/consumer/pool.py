@@ -343,7 +343,8 @@ class CeleryPool:
 
     def _read_cursor(self, claim: ClaimedJob) -> Any:
         with self._borrow() as gateway:
-            return json.loads(find_steps(gateway, claim.id).get(CURSOR, "null"))
+            cursor = find_steps(gateway, claim.id, CURSOR).get(CURSOR)
+        return cursor and json.loads(cursor.text)
 
     def _is_at_most_once(self, claim: ClaimedJob) -> bool:
         return self._directory.job_types[claim.job_type_id].at_most_once
