@@ -11,14 +11,14 @@ from zoneinfo import ZoneInfo
 import pydantic
 from django.utils.html import format_html
 
-from django_pgbroker.domain.payload import RESERVED_KEYS
 from tests.typed_arguments.values import Rate, Status
 
 BERLIN = ZoneInfo("Europe/Berlin")
 ZONES = [None, UTC, BERLIN, ZoneInfo("UTC"), timezone(timedelta(hours=-3)), timezone(timedelta(hours=1), "CET")]
 #: An ordinary time, one that Berlin repeats, and one that it skips.
 TIMES = [datetime(2027, 1, 8, 9, 30, 0, 17), datetime(2026, 10, 25, 2, 30), datetime(2026, 3, 29, 2, 30)]
-TEXTS = ["surname", "email", "id", "", "7", "7 ", "true", "é", "zz", "🚀", 'a "b"', "1e+22,", *sorted(RESERVED_KEYS)]
+TEXTS = ["surname", "email", "id", "", "7", "7 ", "true", "é", "zz", "🚀", 'a "b"', "1e+22,"]
+TEXTS += [f"pgbroker.{name}" for name in ("types", "value", "file", "encrypted", "order")]
 
 
 @dataclass(frozen=True)
