@@ -33,7 +33,7 @@ CREATE FUNCTION pgbroker.clock()
  STABLE PARALLEL SAFE
 AS $function$ select statement_timestamp() $function$;
 REVOKE ALL ON FUNCTION pgbroker.clock() FROM PUBLIC;
-COMMENT ON FUNCTION pgbroker.clock() IS 'django_pgbroker migration 38';
+COMMENT ON FUNCTION pgbroker.clock() IS 'django_pgbroker migration 39';
 
 -- One row for each unfinished job, with its state and lease. This is the most frequently written table.
 CREATE TABLE pgbroker.job (
@@ -122,6 +122,7 @@ CREATE TABLE pgbroker.job_step (
     lease_token bigint NOT NULL,
     result jsonb NOT NULL,
     finished_at timestamp with time zone NOT NULL,
+    result_types jsonb,
     CONSTRAINT job_step_pkey PRIMARY KEY (job_id, name),
     CONSTRAINT job_step_name_check CHECK (length(name) <= 200)
 ) WITH (fillfactor=80, autovacuum_vacuum_scale_factor=0.05, autovacuum_vacuum_threshold=200, autovacuum_vacuum_cost_delay=1);
@@ -640,6 +641,7 @@ CREATE TABLE pgbroker.signal (
     payload jsonb,
     sent_at timestamp with time zone NOT NULL DEFAULT pgbroker.clock(),
     sent_by text,
+    payload_types jsonb,
     CONSTRAINT signal_name_key UNIQUE (tenant_id, name),
     CONSTRAINT signal_pkey PRIMARY KEY (id),
     CONSTRAINT signal_name_check CHECK (length(name) >= 1 AND length(name) <= 200)
