@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
-from itertools import groupby, islice
+from itertools import batched, groupby
 from typing import Any, Never
 from uuid import uuid4
 
@@ -274,16 +274,19 @@ def _is_step_list(value: object) -> bool:
 
 
 def _read_steps(shape: str, values: Sequence[Any]) -> tuple[Step, ...]:
-    steps = tuple(islice(values[0] if len(values) == 1 and _is_step_list(values[0]) else values, MAX_STEPS))
-    _check_size(1 + len(steps))
-    for step in steps:
-        if not isinstance(step, Signature | Chain | Group | Chord):
-            raise InvalidOption(
-                f"Each step of {shape}() must be a signature, such as handler.s(...), or a chain, group or chord, got "
-                f"{show_step(step)}."
-            )
-        reject_deduplication(step, f"a step of {shape}()")
-    return steps
+    steps: list[Step] = []
+    # In batches, so that neither too many steps nor an invalid one make us read the whole iterable.
+    for batch in batched(values[0] if len(values) == 1 and _is_step_list(values[0]) else values, 1_000):
+        steps += batch
+        _check_size(1 + len(steps))
+        for step in {id(each): each for each in batch}.values():
+            if not isinstance(step, Signature | Chain | Group | Chord):
+                raise InvalidOption(
+                    f"Each step of {shape}() must be a signature, such as handler.s(...), or a chain, group or chord, "
+                    f"got {show_step(step)}."
+                )
+            reject_deduplication(step, f"a step of {shape}()")
+    return tuple(steps)
 
 
 def _measure(workflow: Chainable, parts: Sequence[Step]) -> None:
