@@ -111,5 +111,10 @@ def test_a_stage_that_only_postgresql_rejects_is_escaped(run_project):
     assert jobs == [["COMPLETED", r"\xa3" * 200], ["COMPLETED", "完了"]]
 
 
+@pytest.mark.slow
+def test_a_step_whose_result_the_encoding_lacks_is_not_repeated(run_project):
+    assert run_project("persistent", module="rejected_step", encoding="LATIN1") == [["pay", "row"], ["ab", "é"]]
+
+
 def test_the_combinations_use_every_configuration():
     assert set("+".join(COMBINATIONS).split("+")) == set(CONFIGURATIONS)
