@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import sys
+from datetime import UTC, datetime
 from random import Random
 
 import pytest
@@ -12,7 +13,7 @@ from django.db import connection
 from django_pgbroker.domain.typed.annotations import KnownClasses
 from django_pgbroker.domain.typed.serialization import decode, encode_result
 from tests.compatibility.release import RELEASES, ROOT, find_release
-from tests.typed_arguments.random_values import Known, describe, make_value
+from tests.typed_arguments.random_values import Form, Known, describe, make_value
 
 pytestmark = pytest.mark.django_db
 
@@ -79,3 +80,13 @@ def test_the_last_release_reads_the_values_that_it_could_store():
     for seed, expected, found in zip(seeds, before, now, strict=True):
         assert found is not None
         assert found == expected or "Form(" in describe(values[seed])
+
+
+def test_the_last_release_reads_a_model_only_if_it_would_get_an_equal_one():
+    at = datetime(2027, 1, 8, tzinfo=UTC)
+    texts = [encode_result(each, classes=CLASSES) for each in (Form(at=at), Form(at=at, blob=b"ab"))]
+
+    equal, changed = ask("0.6.0", through_jsonb(texts))
+
+    assert "datetime(2027, 1, 8, 0, 0, tzinfo=" in equal
+    assert changed == "waits for a newer worker"
