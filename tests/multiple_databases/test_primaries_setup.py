@@ -208,6 +208,14 @@ def test_a_debounce_counts_from_the_enqueue(declare):
         assert len(run_jobs()) == 1
 
 
+def test_large_arguments_are_forwarded(declare):
+    measure = declare("tests.measure", queue="reports")(lambda text: len(text))  # noqa: PLW0108
+    with transaction.atomic():
+        handle = measure.enqueue("x" * 16_000_000)
+    run_jobs()
+    assert handle.result() == 16_000_000
+
+
 def test_sql_refuses_a_job_whose_queue_is_in_another_database(report, settings):
     settings.PGBROKER = {**MAPPED, "QUEUES": {"default": {}, "reports": {"concurrency": 1}}}
     for alias in ("default", "jobs"):

@@ -128,6 +128,16 @@ def test_a_schedule_has_the_size_limit_of_a_job(declare):
         broker.create_schedule("huge", {"run_group": {"jobs": jobs}, "every": 60}, actor="test")
 
 
+@pytest.mark.parametrize("change", [broker.edit_job, broker.clone_job])
+def test_an_edit_and_a_clone_have_the_size_limit_of_an_enqueue(declare, change):
+    job_id = declare("tests.take")(lambda text: None).enqueue("").id
+    change(job_id, arguments={"text": "x" * 2_000_000}, actor="test")
+    with pytest.raises(broker.PayloadTooLarge):
+        change(job_id, arguments={"text": "x" * 2**24}, actor="test")
+
+    assert max(len(each.arguments["text"]) for each in JobPayload.objects.all()) == 2_000_000
+
+
 def test_a_command_reads_large_arguments_but_not_an_endless_stream(declare, monkeypatch):
     class Endless(io.RawIOBase):
         size = 0

@@ -70,7 +70,7 @@ def test_a_job_that_may_run_once_is_not_retried(client, declare, deploy, options
     declare("tests.charge", **options)(lambda: 1 / 0)
     deploy()
     job_id = client.enqueue("tests.charge")
-    run_jobs(raise_errors=False)
+    assert len(run_jobs(raise_errors=False)) == 1
     assert broker.JobHandle(job_id).status() is broker.JobState.DEAD
 
 
