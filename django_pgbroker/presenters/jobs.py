@@ -210,9 +210,7 @@ def _steps(detail: JobDetail) -> list[Section]:
     def result(step: Any) -> Styled | None:
         if not step.is_loaded:
             return Styled("note", _("(too large to show)"))
-        return (
-            None if step.result is None else Styled("json", json.dumps(split_types(step.result)[0], ensure_ascii=False))
-        )
+        return None if step.result is None else Styled("json", json.dumps(step.result, ensure_ascii=False))
 
     rows = [(step.name, step.finished_at, result(step)) for step in reversed(detail.steps) if step.name]
     table = Table((_("Step"), _("Finished"), _("Result")), rows, "step,finished,result", full_width=True)

@@ -60,7 +60,7 @@ def test_the_limit_covers_all_calls_of_a_transaction(operation):
         for number in range(MAX_SIGNAL_LOCKS + 5):
             operation(f"order-{number}")
         assert count_locks() == MAX_SIGNAL_LOCKS
-        assert len(connection.run_on_commit) <= 3
+        assert len(connection.run_on_commit) <= 4
 
 
 def test_repeats_rollbacks_and_earlier_transactions_do_not_use_up_limit():

@@ -33,6 +33,7 @@ class EnqueueGateway(Gateway):
 
     fetch_guarded = Gateway.fetch
     all_or_nothing = Gateway.transaction
+    uses_savepoints = True
 
     def __init__(self, gateway):
         super().__init__(gateway.connection)

@@ -44,9 +44,9 @@ def test_results_and_errors_match_thread_executor(harness):
     )  # fmt: skip
     assert "child_jobs.py" in failed.error.traceback
     assert harness.run("nothing")._replace(run_microseconds=0) == make_completed(1, 0)
-    unstorable = harness.run("answer", value="x" * 200_000)
+    unstorable = harness.run("answer", value="x" * 2**24)
     assert (unstorable.outcome, unstorable.result) == (Outcome.COMPLETED, None)
-    assert 65_536 in numbers_in(unstorable.reason)
+    assert 2**24 in numbers_in(unstorable.reason)
     opened = harness.run("open")
     assert opened.error.error_class.endswith("OpenTransaction")
 

@@ -17,7 +17,6 @@ from django_pgbroker.admin.display import NOTHING, relative_time
 from django_pgbroker.admin.pagination import AFTER, BEFORE
 from django_pgbroker.admin.workflows.signal_links import send_url
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.typed.serialization import split_types
 from django_pgbroker.models import Signal, Tenant
 from django_pgbroker.operations.queries.lookups import read_clock
 from django_pgbroker.presenters.text import pretty_json
@@ -90,8 +89,7 @@ class SignalAdmin(ActionAdmin):
             (_("Tenant"), obj.tenant.name),
         ]
         history = audit_sections(request, signal=obj.name)
-        payload = pretty_json(split_types(obj.payload)[0])
-        return [Section(_("Signal"), facts), Section(_("Payload"), text=payload), *history]
+        return [Section(_("Signal"), facts), Section(_("Payload"), text=pretty_json(obj.payload)), *history]
 
     def send_view(self, request: HttpRequest) -> HttpResponse:
         """Handle the "Send a signal" button."""
