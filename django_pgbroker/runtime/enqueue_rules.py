@@ -5,7 +5,7 @@ The rules of a job type are a JSON object with these optional keys:
 - ``sequence``: the pattern and the arguments of the sequence key.
 - ``quota_owner``: the project whose quotas apply.
 - ``sensitive``: the arguments that Python would encrypt.
-- ``skipped``: the options that SQL can't apply. Unique and debounce keys are BLAKE2 hashes, which PostgreSQL lacks.
+- ``skipped``: the options that SQL refuses. Unique and debounce keys are BLAKE2 hashes, which PostgreSQL lacks.
 
 Its defaults are a second object, with the values of the omitted parameters, the limits, and these optional keys:
 

@@ -47,9 +47,7 @@ def test_pages_about_many_rows_read_none_of_their_values(operator, received, mak
 
 def test_a_jobs_page_reads_one_batch_of_steps(operator, received):
     job = make_job()
-    factories.JobStepFactory(
-        job_id=job.pk, name="count", result={"pgbroker.value": "19.90", "pgbroker.types": "decimal"}
-    )
+    factories.JobStepFactory(job_id=job.pk, name="count", result="19.90", result_types={"pgbroker.types": "decimal"})
     for number in range(20):
         factories.JobStepFactory(job_id=job.pk, name=f"page {number}", result=make_repeated(SIZE))
     received.clear()

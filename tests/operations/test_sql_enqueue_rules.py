@@ -1,4 +1,4 @@
-"""``pgbroker.enqueue`` applies quotas and sequence keys, and warns about the options that it skips."""
+"""``pgbroker.enqueue`` applies quotas and sequence keys, and refuses the options that it lacks."""
 
 import json
 from concurrent.futures import ThreadPoolExecutor
@@ -21,13 +21,14 @@ from django_pgbroker.store.statement import statement
 from django_pgbroker.testing import run_jobs
 from operations.jobs import add
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentions
 from tests.worker.handlers import declare
 
 __all__ = ["declare"]
 
 pytestmark = pytest.mark.oldest
 
-QUEUE_FULL, QUOTA_EXCEEDED, SKIPPED = "PB001", "PB002", "01PB1"
+QUEUE_FULL, QUOTA_EXCEEDED, SKIPPED, REFUSED = "PB001", "PB002", "01PB1", "0A000"
 ID = uuid4()
 
 #: The grants that 0.2.0 documented.
@@ -58,6 +59,7 @@ class Client:
                 query = f"select pgbroker.enqueue(%s, %s::jsonb{options})"
                 return self.connection.execute(query, [job_type, json.dumps(arguments or {})]).fetchone()[0]
         except psycopg.Error as error:
+            self.error = error.diag.message_primary
             return error.sqlstate
 
     def has_warned(self, *names):
@@ -109,7 +111,7 @@ def test_python_and_sql_compute_the_same_sequence_key(client, ordered):
     assert client.warnings == []
 
 
-def test_a_key_that_python_could_write_differently_is_skipped(client, ordered):
+def test_a_key_that_python_could_write_differently_is_refused(client, ordered):
     for name, arguments in [
         ("account", {}),
         ("region", {"account": 1, "region": 1.0}),
@@ -118,17 +120,16 @@ def test_a_key_that_python_could_write_differently_is_skipped(client, ordered):
         ("price", {"account": 1, "price": "1.50"}),
         ("user", {"account": 1, "user": "ABCDEF00-0000-4000-8000-000000000000"}),
     ]:
-        client.warnings.clear()
-        assert sequence_of(client.enqueue("tests.apply", arguments)) is None
-        assert client.has_warned("tests.apply", "sequence_key", f"'{name}'")
+        assert client.enqueue("tests.apply", arguments) == REFUSED
+        assert mentions(client.error, "tests.apply", "sequence_key", f"'{name}'")
 
 
-def test_the_key_of_an_older_version_is_skipped(client, declare, deploy):
+def test_the_key_of_an_older_version_is_refused(client, declare, deploy):
     declare("tests.new", sequence_key="{n}", version=2, upcasters={1: lambda old: {"n": old["n"] * 100}})(lambda n: n)
     deploy()
     assert sequence_of(client.enqueue("tests.new", {"n": 1})) is not None
-    assert sequence_of(client.enqueue("tests.new", {"n": 1}, ", version => 1")) is None
-    assert client.has_warned("sequence_key", "version")
+    assert client.enqueue("tests.new", {"n": 1}, ", version => 1") == REFUSED
+    assert mentions(client.error, "sequence_key", "version")
 
 
 def test_jobs_from_both_producers_run_in_order(client, declare, deploy):
@@ -144,18 +145,18 @@ def test_jobs_from_both_producers_run_in_order(client, declare, deploy):
 @pytest.mark.parametrize(
     "options", [{"unique": True}, {"debounce": broker.Debounce(5)}, {"sensitive": ["card"]}], ids=min
 )
-def test_a_skipped_option_is_named_until_it_is_removed(client, declare, deploy, options):
+def test_an_option_that_sql_cannot_apply_is_refused_until_it_is_removed(client, declare, deploy, options):
     declare("tests.pay", **options)(lambda card: None)
     deploy()
-    assert Job.objects.filter(id=client.enqueue("tests.pay", {"card": "4242"})).exists()
-    assert client.has_warned("tests.pay", *options)
-    assert not client.has_warned("4242")
+    assert client.enqueue("tests.pay", {"card": "4242"}) == REFUSED
+    assert mentions(client.error, "tests.pay", *options)
+    assert "4242" not in client.error
+    assert not Job.objects.exists()
 
     registry.forget("tests.pay")
     declare("tests.pay", concurrency=broker.Concurrency(1, key="{card}"))(lambda card: None)
     deploy()
-    client.enqueue("tests.pay", {"card": "4242"})
-    assert len(client.warnings) == 1
+    assert Job.objects.filter(id=client.enqueue("tests.pay", {"card": "4242"})).exists()
 
 
 @pytest.mark.parametrize(

@@ -32,7 +32,7 @@ class EnqueueGateway(Gateway):
     """Adapts a plain connection for enqueueing, so that a test can enqueue on two connections."""
 
     fetch_guarded = Gateway.fetch
-    all_or_nothing = Gateway.transaction
+    all_or_nothing = in_one_savepoint = Gateway.transaction
     uses_savepoints = True
 
     def __init__(self, gateway):

@@ -1,6 +1,5 @@
 """Test the process pool: dispatching jobs, child crashes, replacing children and resizing."""
 
-import json
 import os
 import threading
 import time
@@ -9,6 +8,7 @@ from collections import Counter
 import pytest
 
 from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.registry import registry
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentions, numbers_in
 from tests.worker.process_pool_harness import CANCELLED, harness, make_completed, make_harness
@@ -22,7 +22,7 @@ def test_child_runs_handler_in_main_thread_with_same_database(harness, rows):
     harness.give("where", 1, columns={"timeout_seconds": 300})
     [result] = harness.take()
 
-    reported = json.loads(result.result)
+    reported = registry.load_result(result.result)
     assert reported == {
         "pid": harness.pids()[0],
         "is_main_thread": True,

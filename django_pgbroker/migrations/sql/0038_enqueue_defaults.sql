@@ -60,7 +60,7 @@ begin
     longest_timeout := defaults ->> 'longest_timeout';
     max_bytes := defaults ->> 'max_bytes';
     headers := defaults -> 'headers';
-    skipped := array(select jsonb_array_elements_text(rules -> 'skipped'));
+    skipped := array_remove(array(select jsonb_array_elements_text(rules -> 'skipped')), 'tags');
     problem := case
         when jsonb_typeof(arguments) is distinct from 'object' then 'arguments must be a JSON object.'
         -- Python measures JSON without the space that jsonb prints after each comma and colon.
@@ -129,7 +129,12 @@ begin
         end if;
     end if;
     if arguments ?| array(select jsonb_array_elements_text(rules -> 'sensitive')) then
-        skipped := skipped || 'sensitive (the arguments are stored unencrypted)'::text;
+        skipped := skipped || 'sensitive'::text;
+    end if;
+    if cardinality(skipped) > 0 then
+        raise feature_not_supported using
+            message = format('SQL cannot apply these options of job type %L: %s.', job_type, array_to_string(skipped, ', ')),
+            hint = 'Enqueue this job type from Python or over HTTP, or enqueue a plain job whose handler enqueues it.';
     end if;
     -- A tenant that the caller can't see is reported as unknown below.
     if rules ? 'quota_owner' and exists (select from pgbroker.tenant as known where known.name = enqueue.tenant) then
@@ -164,20 +169,16 @@ begin
                 'A tenant exists once the project has enqueued a job for it.';
     end if;
     if defaults ? 'tags' then
-        skipped := array_remove(skipped, 'tags');
         if has_table_privilege('pgbroker.job_tag', 'insert') then
             insert into pgbroker.job_tag (job_id, tenant_id, tag)
             select new_job_id, (select id from pgbroker.tenant as known where known.name = enqueue.tenant), listed
             from jsonb_array_elements_text(defaults -> 'tags') as listed;
         else
-            skipped := skipped || format('tags (run: GRANT INSERT ON pgbroker.job_tag TO %I)', current_user);
+            raise warning using
+                errcode = '01PB1',
+                message = format('Job type %L was enqueued without its tags.', job_type),
+                hint = format('Run: GRANT INSERT ON pgbroker.job_tag TO %I;', current_user);
         end if;
-    end if;
-    if cardinality(skipped) > 0 then
-        raise warning using
-            errcode = '01PB1',
-            message = format('Job type %L was enqueued without: %s.', job_type, array_to_string(skipped, ', ')),
-            hint = 'Enqueue this job type from Python, or enqueue a plain job whose handler enqueues it.';
     end if;
     return new_job_id;
 end
