@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Literal, NamedTuple, Union, get_args, get_origin
 
-from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments, InvalidPayload, show_value
+from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments, show_value
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.options import OPTION_NAMES, find_replacement
@@ -159,7 +159,7 @@ def bind_arguments(
     bound = dict(zip(positional, args, strict=False)) if args else {}
     for key, value in kwargs.items():
         if type(name := key) is not str and type(name := plain(key)) is not str:
-            raise InvalidPayload("arguments", f"The name of an argument must be a string, got {show_value(key)}.")
+            raise InvalidArguments(job_type, show_value(key), "The name of an argument must be a string.")
         if name in _RESERVED:
             owner = "the job context" if name == CONTEXT_ARGUMENT else "the stored form of arguments"
             raise InvalidArguments(job_type, name, f"This name is reserved for {owner}.")

@@ -13,6 +13,7 @@ from django.utils.html import format_html
 
 from django_pgbroker import (
     Concurrency,
+    InvalidArguments,
     InvalidPayload,
     JobState,
     chain,
@@ -142,7 +143,7 @@ def test_the_names_of_arguments_are_plain_strings(declare):
     declare("tests.open")(lambda **context: None)
 
     assert stored_arguments(enqueue("tests.open", {Status.PAID: 1})) == {"paid": 1}
-    with pytest.raises(InvalidPayload):
+    with pytest.raises(InvalidArguments):
         enqueue("tests.open", {7: 1})
 
 
