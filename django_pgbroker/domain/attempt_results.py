@@ -109,7 +109,7 @@ def decide_after_error(
     if isinstance(error, Discard):
         return failed._replace(reason=reason or "discarded by the handler")
     if isinstance(error, ResultNotStored):
-        return failed._replace(reason="not retried: it needs a value that was not stored")
+        return failed._replace(reason="not retried: it needs a value that is unavailable")
     if not isinstance(error, Directive) and (no_retry_reason := explain_no_retry(error, rules)):
         return failed._replace(reason=sanitise_text(no_retry_reason, REASON_LIMIT))
     if claim.attempt >= claim.max_attempts:

@@ -396,7 +396,7 @@ class CallerGateway:
             # Otherwise atomic() would commit, or appear to, and run its callbacks.
             transaction.set_rollback(True, self.alias)
         elif connection.connection and connection.connection.pgconn.transaction_status == TransactionStatus.INTRANS:
-            # Django's commit() ignores that flag, so only the server can refuse it.
+            # Django's commit() ignores that flag. After a failed statement, the server rolls back instead.
             with suppress(psycopg.Error):
                 connection.connection.execute(_FAIL, prepare=False)
 

@@ -70,7 +70,11 @@ where (select count(*) from recordable) < cardinality(%(ids)s::bigint[])
 -- locks:   none
 -- index:   job_step_pkey
 select
-    name, case when %(name)s::text is not null or octet_length(result::text) <= 16384 then result::text end,
+    name,
+    case
+        when %(name)s::text is not null then result::text
+        when pg_column_size(result) <= 16384 and {{ value_size(result) }} <= 16384 then result::text
+    end,
     -- A worker of the previous release replaces a cursor without its types.
     case when result_types -> 'token' = to_jsonb(lease_token) then (result_types - 'token')::text end
 from pgbroker.job_step

@@ -371,7 +371,9 @@ def test_confirmation_page_makes_few_queries_and_no_unbounded_count(operator: Cl
         with CaptureQueriesContext(connection) as captured:
             assert go().status_code == 200
         assert len(captured) <= 16  # Django 5.2 prefetches run groups even if no job has one.
-        assert not [each["sql"] for each in captured if re.search(r"count\(\*\) as|offset", each["sql"], re.IGNORECASE)]
+        assert not [
+            each["sql"] for each in captured if re.search(r"count\(\*\) as|offset [1-9]", each["sql"], re.IGNORECASE)
+        ]
 
 
 def test_destructive_action_is_last_and_styled_as_dangerous(operator: Client):

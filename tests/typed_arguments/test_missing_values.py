@@ -7,10 +7,11 @@ from decimal import Decimal
 
 import pytest
 from django.contrib.auth.models import User
-from django.db import transaction
+from django.db import connection, transaction
 
 from django_pgbroker import JobFailed, JobState, ResultNotStored, chain
 from django_pgbroker.models import ArchivedJob
+from django_pgbroker.runtime.db import session_limits
 from django_pgbroker.testing import FakeJobContext, run_jobs
 from tests.messages import mentions
 from tests.typed_arguments import random_values
@@ -111,6 +112,41 @@ def test_any_use_of_a_missing_result_names_its_step(use):
     assert "'pay'" in repr(missing)
     with pytest.raises(ResultNotStored, match="'pay'"):
         use(missing)
+
+
+@pytest.mark.parametrize("is_shared", [False, True], ids=["own session", "behind a pooler"])
+@pytest.mark.parametrize("is_atomic", [False, True])
+def test_a_statement_timeout_does_not_cancel_a_large_value(declare, run_until_empty, monkeypatch, is_atomic, is_shared):
+    def read_timeout():
+        with connection.cursor() as cursor:
+            cursor.execute("select current_setting('statement_timeout')")
+            return cursor.fetchone()[0]
+
+    monkeypatch.setattr(session_limits, "is_shared", lambda _: is_shared)
+    value = "x" * 100_000
+
+    @declare(statement_timeout=41, atomic=is_atomic, max_attempts=1)
+    def export(ctx):
+        with transaction.atomic():
+            ctx.run_step("in a transaction", lambda: value)
+            after = read_timeout()
+        return [ctx.run_step("outside", lambda: value), after, read_timeout()]
+
+    table = "archived_job" if is_atomic else "job_step"
+    with connection.cursor() as cursor:
+        cursor.execute(
+            "create function public.is_too_slow() returns trigger language plpgsql as $$ begin "
+            "if current_setting('statement_timeout') = '41s' then raise query_canceled; end if; return null; end $$;"
+            f"create trigger is_too_slow after insert on pgbroker.{table} execute function public.is_too_slow()"
+        )
+    try:
+        handle = export.enqueue()
+        run_until_empty()
+    finally:
+        with connection.cursor() as cursor:
+            cursor.execute("drop function public.is_too_slow cascade")
+
+    assert handle.result() == [value, "41s", "41s"]
 
 
 def test_a_missing_result_cannot_be_enqueued(declare):

@@ -213,7 +213,7 @@ def test_unserializable_result_does_not_roll_back_writes(declare, run_until_empt
     @declare(atomic=True)
     def pay(ctx):
         book(ctx)
-        return {1, 2}
+        return object()
 
     handle = pay.enqueue()
     run_until_empty()

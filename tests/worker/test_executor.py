@@ -127,13 +127,13 @@ def test_a_result_is_stored_as_json_and_none_is_not_stored():
     ("value", "hint"),
     [
         (object(), "object"),
-        ({1, 2}, "set"),
+        (memoryview(b""), "memoryview"),
         (float("nan"), "nan"),
         ("\x00", "NUL"),
         ("\ud800", "surrogate"),
         ("x" * 1000, "500"),
     ],
-    ids=["object", "set", "nan", "nul", "surrogate", "large"],
+    ids=["object", "memoryview", "nan", "nul", "surrogate", "large"],
 )
 def test_job_completes_if_result_cannot_be_stored(value, hint):
     result = execute(lambda: value, limit=500)
@@ -186,7 +186,7 @@ def test_returning_coroutine_or_generator_is_a_failure(returned):
 
 
 def test_a_result_that_is_not_stored_is_logged(caplog):
-    assert execute(lambda: {1, 2}).next_state is JobState.COMPLETED
+    assert execute(lambda: {object()}).next_state is JobState.COMPLETED
     assert "result.not_stored" in caplog.text
 
 

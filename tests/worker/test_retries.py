@@ -175,7 +175,7 @@ def test_unusual_exceptions_are_stored_and_worker_survives(declare, run_until_em
 
 
 def test_unstorable_result_completes_job_and_raises_on_read(declare, run_until_empty):
-    handle = declare("tests.odd")(lambda: {1, 2}).enqueue()
+    handle = declare("tests.odd")(lambda: {object()}).enqueue()
     run_until_empty()
     done = ArchivedJob.objects.get(pk=handle.id)
     assert (done.state, done.result) == (JobState.COMPLETED, None)

@@ -44,6 +44,23 @@ def limit_sessions(limits: Mapping[str, float]) -> Iterator[None]:
         sessions.restore()
 
 
+@contextmanager
+def without_statement_timeout(wrapper: BaseDatabaseWrapper) -> Iterator[None]:
+    """Let a large value of the job take its time, which the job's own timeout still limits. Use it in a transaction.
+
+    The timeout is meant for the handler's queries. If it cancelled the write of a result, the work would be repeated.
+    """
+    wrapper.ensure_connection()
+    token = _limited.set(None)
+    try:
+        previous = _set(wrapper, {"statement_timeout": "0"}, is_local=True)
+        yield
+        if transaction_status(wrapper) == TransactionStatus.INTRANS:
+            _set(wrapper, previous, is_local=True)
+    finally:
+        _limited.reset(token)
+
+
 def find_exceeded(limits: Mapping[str, float], error: BaseException) -> str | None:
     """Return the name of the limit that caused a database error, or ``None``."""
     sqlstate = find_sqlstate(error)
@@ -106,9 +123,9 @@ def _restore(wrapper: BaseDatabaseWrapper) -> None:
         _set(wrapper, values)
 
 
-def _set(wrapper: BaseDatabaseWrapper, values: Mapping[str, str]) -> dict[str, str]:
+def _set(wrapper: BaseDatabaseWrapper, values: Mapping[str, str], *, is_local: bool = False) -> dict[str, str]:
     """Change settings and return their previous values, in one round trip. Columns are evaluated in order."""
-    columns = ", ".join("current_setting(%s), set_config(%s, %s, false)" for _ in values)
+    columns = ", ".join(f"current_setting(%s), set_config(%s, %s, {str(is_local).lower()})" for _ in values)
     params = [part for name, value in values.items() for part in (name, name, value)]
     with autocommit(wrapper), wrapper.cursor() as cursor:
         cursor.execute(f"select {columns}", params)

@@ -1,7 +1,7 @@
 """Run an atomic job: the handler's writes, the jobs it enqueues and its acknowledgement commit together."""
 
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from contextvars import ContextVar
 from typing import Any
 
@@ -11,10 +11,12 @@ from django.db import Error, transaction
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.failures.tracebacks import quote_error
+from django_pgbroker.domain.payload import SMALL_LIMIT_BYTES
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.runtime.db.django_connections import simulated
+from django_pgbroker.runtime.db.session_limits import without_statement_timeout
 from django_pgbroker.runtime.django_internals import commits_on_exit
 from django_pgbroker.runtime.running_job import enter_job
 from django_pgbroker.store.atomic_jobs import CANCELLED, STALE, JobSavepoint, JobTransaction, complete_job
@@ -139,7 +141,9 @@ class _AtomicRun:
             if self._is_extended:
                 self._transaction.avoid_table_scans()
             may_commit = self._transaction.may_commit and commits_on_exit(self._gateway.connection)
-            complete_job(self._gateway, result, self._transaction.marker, may_commit=may_commit)
+            is_large = len(result.result or "") > SMALL_LIMIT_BYTES
+            with without_statement_timeout(self._gateway.connection) if is_large else nullcontext():
+                complete_job(self._gateway, result, self._transaction.marker, may_commit=may_commit)
         except psycopg.Error as error:
             is_known = self._type in _uses_snapshot
             if error.sqlstate != _SERIALIZATION_FAILURE or (is_known and not self._is_extended):

@@ -1,6 +1,8 @@
 """Save a job's finished steps and its cursor across attempts."""
 
 import json
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
 from typing import Any
 
 from asgiref.sync import sync_to_async
@@ -10,11 +12,12 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import REASON_LIMIT
 from django_pgbroker.domain.errors import InvalidName, InvalidOption, InvalidPayload, ResultNotStored, show_value
 from django_pgbroker.domain.missing_values import MissingValue, require
-from django_pgbroker.domain.payload import sanitise_text
+from django_pgbroker.domain.payload import SMALL_LIMIT_BYTES, sanitise_text
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.domain.typed.serialization import decode_separately, encode_separately
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.db.savepoints import limiting_savepoints
+from django_pgbroker.runtime.db.session_limits import without_statement_timeout
 from django_pgbroker.store.encoding import storable_text
 from django_pgbroker.store.gateway import CallerGateway, autocommit
 from django_pgbroker.store.progress import CURSOR, SavedValue, find_steps, record_step
@@ -67,7 +70,7 @@ class StepStore:
 
     def _find(self, name: str | None = None) -> dict[str, SavedValue | None]:
         gateway = CallerGateway(self._database)
-        with autocommit(gateway.connection):
+        with autocommit(gateway.connection), nullcontext() if name is None else _taking_time(gateway):
             return find_steps(gateway, self._job_id, name)
 
     def _load(self, known: dict[str, SavedValue | None]) -> None:
@@ -152,7 +155,8 @@ class StepStore:
             gateway.connection.ensure_connection()
             if any(text and storable_text(gateway.connection.connection, text) != text for text in saved):
                 raise InvalidPayload("value", "It contains characters that the database's encoding does not support.")
-            with limiting_savepoints(gateway):
+            is_large = len(saved.text) > SMALL_LIMIT_BYTES
+            with limiting_savepoints(gateway), _taking_time(gateway) if is_large else nullcontext():
                 is_saved = record_step(gateway, self._job_id, self._lease_token, name, saved.text, types=saved.types)
         if not is_saved:
             raise JobStopped(_LOST)
@@ -162,6 +166,12 @@ class StepStore:
             self._last_warning = name, reason
             message = f"{_describe(name)} of job {self._job_id} was {reason} A later attempt that uses it will fail."
             telemetry.warning("result.not_stored", message, job_id=self._job_id)
+
+
+@contextmanager
+def _taking_time(gateway: CallerGateway) -> Iterator[None]:
+    with gateway.in_one_savepoint(), without_statement_timeout(gateway.connection):
+        yield
 
 
 def _describe(name: str) -> str:
