@@ -7,6 +7,7 @@ from typing import Any
 from django_pgbroker.domain.celery_arguments import Body, Call, decode_body, list_calls, load_json, read_reprs
 from django_pgbroker.domain.celery_outbox import read_task
 from django_pgbroker.domain.errors import InvalidPayload
+from django_pgbroker.domain.payload import TYPES_KEY
 
 #: Every such job has one of these arguments. They are short, so they also stay in the row of a payload file.
 MESSAGE_KEYS = ("task_id", "message_id")
@@ -22,7 +23,7 @@ def may_be_message(names: Collection[str]) -> bool:
 def find_payload(arguments: object) -> Any:
     """Return the payload of an outbox message, or ``None`` for another job."""
     match arguments:
-        case {"message_id": _, "payload": payload, **rest} if rest.keys() <= {"key"}:
+        case {"message_id": _, "payload": payload, **rest} if rest.keys() <= {"key", TYPES_KEY}:
             return payload
     return None
 
