@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from enum import Enum
-from itertools import batched
+from itertools import batched, chain
 from json.encoder import encode_basestring
 from types import MappingProxyType
 from typing import Any, NoReturn
@@ -262,27 +262,27 @@ class Encoder:
 
     def add_items(self, items: Sequence[Any], ancestors: Ancestors) -> Converted:
         self.count(2 * len(items))
-        if len(items) > _FEW_ITEMS and self._add_all_at_once(items):
-            return list(items), None
+        if len(items) > _FEW_ITEMS and (converted := self.add_all_at_once(items, set(map(type, items)))):
+            return converted
         data: list[Any] = []
         types = []
         try:
             for item in items:
-                converted, found = self.add(item, ancestors)
-                data.append(converted)
+                plain, found = self.add(item, ancestors)
+                data.append(plain)
                 types.append(found)
         except PayloadTooLarge:
             raise
         except InvalidPayload as error:
             error.path = f"[{len(data)}]{error.path}"
             raise
-        self.count(1)
+        self.count(0 if items else 1)
         return data, ["list", *merge_equal(types)] if any(types) else None
 
     def add_members(self, members: Mapping[Any, Any], ancestors: Ancestors) -> Converted:
         if not _ONLY_STRINGS.issuperset(map(type, members)):
             return self.add_other_keys(members, ancestors)
-        self._size += 5 * len(members)
+        self._size += max(5 * len(members) - 1, 0)
         self._add_text("".join(members))
         data, types = {}, {}
         try:
@@ -297,24 +297,27 @@ class Encoder:
             raise
         return data, types or None
 
-    def _add_all_at_once(self, items: Sequence[Any]) -> bool:
-        """Accept ordinary integers, strings or floats without a loop in Python. Return whether they all are."""
-        kinds = set(map(type, items))
+    def add_all_at_once(self, items: Sequence[Any], kinds: set[type]) -> Converted | None:
+        """Accept ordinary integers, strings or floats without a loop in Python. Return ``None`` for other items."""
+        if kinds == {dict}:  # Most lists of too many rows are refused here.
+            self.check_size(size := self._size + 5 * sum(map(len, items)))
+            if _ONLY_STRINGS.issuperset(map(type, chain.from_iterable(items))):
+                self.check_size(size + sum(map(len, chain.from_iterable(items))))
         if kinds == {int} and max(map(int.bit_length, items)) <= MAX_INTEGER_BITS:
             self.count(sum(map(int.bit_length, items)) * 3 // 10 - len(items))
-            return True
+            return list(items), None
         if kinds == _ONLY_STRINGS:
             self.check_size(self._size + sum(map(len, items)))
             with suppress(InvalidPayload):
                 self._add_text("".join(items))
-                return True
+                return list(items), None
         if kinds == {float} and sum(map(abs, items)) < _LARGE_FLOAT and min(map(abs, items)) > 1 / _LARGE_FLOAT:
             # Writing floats is slow, so they are only measured if they could exceed the limit.
             is_far = 6 * self._size + 24 * len(items) < self._limit
             for batch in batched(items, 10_000):
                 self.count(2 * len(batch) if is_far else sum(map(len, map(repr, batch))) - len(batch))
-            return True
-        return False
+            return list(items), None
+        return None
 
     def _add_text(self, text: str) -> None:
         self.count(len(text) + 1)

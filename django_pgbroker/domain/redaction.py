@@ -16,6 +16,11 @@ MIN_SECRET_LENGTH = 3
 #: ``redact()`` keeps only this many characters at each end of a text, which is more than any stored text has.
 KEPT_PER_END = 100_000
 
+#: It keeps less if there are so many secrets that it would search through more than this many characters in all.
+_MAX_SEARCHED = 200_000_000
+_MIN_KEPT_PER_END = 1_000
+
+_NEVER_ESCAPED = re.compile(r"[\w @.:/+=-]*", re.ASCII)
 _SECRET_OPTION = re.compile("pass|secret|token|key|jaas|credential|oauth|connection_string", re.IGNORECASE)
 
 
@@ -59,11 +64,14 @@ class Secrets:
 
     def redact(self, text: str) -> str:
         """Redact a message. A huge one loses its middle, so that the work doesn't depend on its length."""
+        if not (count := len(self.list_texts())):
+            return text
+        kept = max(min(KEPT_PER_END, _MAX_SEARCHED // (4 * count)), _MIN_KEPT_PER_END)
         # Without the margin, the result would be cut again each time that it is redacted.
-        if len(text) <= 3 * KEPT_PER_END or not self:
+        if len(text) <= 3 * kept:
             return self.redact_whole(text)
-        first = self._redact_part(text, 0, KEPT_PER_END)
-        last = self._redact_part(text, len(text) - KEPT_PER_END, len(text))
+        first = self._redact_part(text, 0, kept)
+        last = self._redact_part(text, len(text) - kept, len(text))
         return f"{first} … [{len(text):,} characters in all] … {last}"
 
     def _redact_part(self, text: str, position: int, stop: int) -> str:
@@ -131,6 +139,8 @@ def _list_forms(text: str) -> set[str]:
 
 
 def _list_escapes(text: str) -> set[str]:
+    if _NEVER_ESCAPED.fullmatch(text):
+        return {text}
     forms = {text, json.dumps(text)[1:-1], json.dumps(text, ensure_ascii=False)[1:-1]}
     for form in (repr(text)[1:-1], ascii(text)[1:-1], repr(text.encode(errors="backslashreplace"))[2:-1]):
         # Whether repr() escapes a quote depends on the surrounding text.

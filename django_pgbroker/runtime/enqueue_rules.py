@@ -67,7 +67,8 @@ def _list_defaults(job_type: JobType, settings: Settings, alias: str) -> dict[st
         "priority": settings.priority_levels.get(priority) if isinstance(priority, str) else priority,
         "max_attempts": default_max_attempts(job_type, settings),
         "timeout_seconds": default_timeout(job_type, settings),
-        "version": job_type.version,
+        # SQL isn't deployed with the code. A call that names no version was written before the first upcaster.
+        "version": 1 if job_type.upcasters else job_type.version,
         "longest_timeout": longest_timeout(job_type),
         # SQL can't write to PAYLOAD_STORAGE, so the arguments must fit in the row.
         "max_bytes": max(min(find_size_limit(settings), DEFAULT_LIMIT_BYTES), job_type.payload_limit_bytes),

@@ -882,7 +882,12 @@ begin
         -- Python measures JSON without the space that jsonb prints after each comma and colon.
         when octet_length(stored_text) > max_bytes and (
             octet_length(stored_text) > max_bytes * 1.5
-            or octet_length(replace(replace(stored_text, ', ', ','), '": ', '":')) > max_bytes
+            or octet_length(stored_text) - (
+                select length(between_strings) - length(replace(between_strings, ' ', ''))
+                from regexp_replace(
+                    replace(replace(stored_text, repeat(chr(92), 2), ''), chr(92) || '"', ''), '"[^"]*"', '', 'g'
+                ) as between_strings
+            ) > max_bytes
         ) then format(
             'arguments must have at most %s bytes of JSON. Store the data elsewhere and pass a reference to it.',
             to_char(max_bytes, 'FM999,999,999')

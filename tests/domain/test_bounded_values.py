@@ -6,7 +6,10 @@ import tracemalloc
 from collections import OrderedDict, deque
 from contextlib import contextmanager
 from dataclasses import dataclass
+from datetime import date
+from decimal import Decimal
 from types import MappingProxyType
+from uuid import UUID
 
 import pytest
 from django.utils.functional import SimpleLazyObject
@@ -17,8 +20,10 @@ from django_pgbroker.domain.attempt_results import record_error
 from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, PayloadTooLarge, show_value
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.payload import sanitise_text
+from django_pgbroker.domain.redaction import Secrets
 from django_pgbroker.domain.text import abridge, bounded_repr, make_printable
-from django_pgbroker.domain.typed.serialization import encode, encode_result
+from django_pgbroker.domain.typed.annotations import KnownClasses
+from django_pgbroker.domain.typed.serialization import decode, encode, encode_result
 from tests.domain.test_payload import json_values
 
 LIMIT = 2_000
@@ -134,6 +139,19 @@ def test_an_ordinary_value_is_shown_as_python_shows_it():
         assert bounded_repr(value) == repr(value)
 
 
+def test_many_secrets_shorten_the_text_that_is_searched_for_them():
+    emails = [f"user{number}@example.com" for number in range(15_000)]
+    secrets = Secrets(lambda: emails)
+
+    text = secrets.redact(f"Could not import {emails[:10_000]}. Try again.")
+
+    assert "user" not in text
+    assert "example" not in text
+    assert len(text) < 10_000
+    assert text.startswith("Could not import ['[redacted]'")
+    assert text.endswith("Try again.")
+
+
 def test_a_huge_name_is_not_copied_into_suggestions_or_stored_text():
     name = "x" * 5_000_000
 
@@ -172,6 +190,14 @@ def test_a_long_list_of_one_type_has_the_same_json_and_size_as_its_items(item):
         encode_result([item] * 50, len(text.encode()) - 1)
 
 
+@pytest.mark.parametrize("item", [UUID(int=7), Decimal("1.10"), date(2027, 1, 8), {"id": 1}, [1], [], {}])
+def test_a_long_list_of_one_other_type_is_restored_and_fits_its_exact_size(item):
+    text = encode_result([item] * 50)
+
+    assert repr(decode(json.loads(text), "result", KnownClasses(tuple))) == repr([item] * 50)
+    assert encode_result([item] * 50, len(text)) == text
+
+
 @pytest.mark.parametrize(
     ("item", "invalid"), [(1, 2**14_000), ("a", "\x00"), ("a", "\ud800"), (1.0, -0.0), (1.0, float("nan"))]
 )
@@ -189,6 +215,8 @@ def test_an_invalid_item_of_a_long_list_is_found(item, invalid):
         lambda: ["x" * 1_000_000] * 1_000_000,
         lambda: [10**4000] * 100_000,
         lambda: bytes(100_000_000),
+        lambda: [{"b": 1, "a": 2}] * 2_000_000,
+        lambda: [{"a long name for a column": 1}] * 1_000_000,
         lambda: [[[0] * 10_000] * 10_000] * 10_000,
         *(make for name, make in BAD_VALUES.items() if name.startswith("shared") and name != "shared key"),
     ],

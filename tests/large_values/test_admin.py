@@ -73,12 +73,14 @@ def test_a_search_counts_the_bytes_before_compression(operator, monkeypatch):
 
 
 @pytest.mark.parametrize("action", ["edit", "clone"])
-@pytest.mark.parametrize(("entered", "saved"), [("", LARGE), ("gift", "gift")], ids=["blank", "replaced"])
+@pytest.mark.parametrize(
+    ("entered", "saved"), [("", LARGE), ("gift", "gift"), ("a" * 70_000,) * 2], ids=["blank", "replaced", "long"]
+)
 def test_a_form_leaves_out_a_large_argument(operator, action, entered, saved):
     job = make_job(note=LARGE)
 
     page = operator.post(action_url(job, action))
-    values = {"argument.order_id": "8", "argument.note": entered, "confirmed": "1"}
+    values = {"argument.order_id": "8", "argument.note": entered, "confirmed": "1", "_submission": "once"}
     response = operator.post(action_url(job, action), values | dict(page.context.get("hidden", ())))
 
     assert len(page.content) < MAX_PAGE_BYTES

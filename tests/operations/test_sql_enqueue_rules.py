@@ -127,9 +127,30 @@ def test_a_key_that_python_could_write_differently_is_refused(client, ordered):
 def test_the_key_of_an_older_version_is_refused(client, declare, deploy):
     declare("tests.new", sequence_key="{n}", version=2, upcasters={1: lambda old: {"n": old["n"] * 100}})(lambda n: n)
     deploy()
-    assert sequence_of(client.enqueue("tests.new", {"n": 1})) is not None
+    assert sequence_of(client.enqueue("tests.new", {"n": 1}, ", version => 2")) is not None
     assert client.enqueue("tests.new", {"n": 1}, ", version => 1") == REFUSED
     assert mentions(client.error, "sequence_key", "version")
+
+
+def test_a_call_without_a_version_is_upcast_from_the_first(client, declare, deploy):
+    declare("tests.charge", version=2, upcasters={1: lambda old: {"cents": old["euros"] * 100}})(lambda cents: cents)
+    deploy()
+    old, new = (
+        client.enqueue("tests.charge", {"euros": 20}),
+        client.enqueue("tests.charge", {"cents": 5}, ", version => 2"),
+    )
+    run_jobs()
+    assert [broker.JobHandle(each).result() for each in (old, new)] == [2000, 5]
+
+
+@pytest.mark.parametrize("text", ["Hello, world, ", '": ", \\', "é "])
+def test_sql_and_python_refuse_the_same_size(client, declare, deploy, text):
+    declare("tests.sized")(lambda **arguments: None)
+    arguments = {"a, b": [text * 100, {"b": 1, "c": [2, text]}]}
+    size = len(json.dumps(arguments, ensure_ascii=False, separators=(",", ":")).encode())
+    for limit, is_accepted in ((size, True), (size - 1, False)):
+        deploy(PAYLOAD_LIMIT_BYTES=limit)
+        assert isinstance(client.enqueue("tests.sized", arguments), int) is is_accepted
 
 
 def test_jobs_from_both_producers_run_in_order(client, declare, deploy):

@@ -24,6 +24,7 @@ from django_pgbroker import (
     run_schedule_now,
     send_signal,
 )
+from django_pgbroker.domain.typed.serialization import encode
 from django_pgbroker.models import ArchivedJob, JobPayload, JobStep, Signal
 from django_pgbroker.testing import FakeJobContext, run_jobs
 from tests.typed_arguments.random_values import BERLIN, Box, Form, Known, describe, make_value
@@ -91,6 +92,15 @@ def test_a_fake_context_follows_the_same_rule(declare):
         ctx = FakeJobContext(steps={"work": value}, cursor=value)
 
         assert describe(ctx.run_step("work", pytest.fail)) == describe(ctx.cursor) == describe(value)
+
+
+def test_a_random_value_fits_a_limit_of_exactly_its_size():
+    for seed in range(300):
+        size = len(encode(value := make_value(Random(seed)), "value").encode())
+
+        assert encode(value, "value", size)
+        with pytest.raises(InvalidPayload):
+            encode(value, "value", size - 1)
 
 
 def test_large_values_need_no_setting(declare, run):

@@ -16,7 +16,7 @@ from django_pgbroker.domain.typed.handler_types import HandlerTypes
 from django_pgbroker.domain.typed.identity import Distinguish, identify, write_flat_identity, write_identity
 from django_pgbroker.domain.typed.serialization import without_types
 from django_pgbroker.domain.typed.supported_types import dump_record, is_pydantic, is_record
-from django_pgbroker.domain.validation import Duration, read_duration, read_long_key
+from django_pgbroker.domain.validation import Duration, plain, read_duration
 
 
 def list_key_texts(
@@ -247,9 +247,7 @@ def make_idempotency_key(given: object, tenant: str, seconds: float, request: tu
         raise InvalidOption(
             f"idempotency_key must be a non-empty string, an integer or a UUID, got {show_value(given)}."
         )
-    return JobKey(
-        _hash(tenant, "", read_long_key("idempotency_key", given)), KeyRule("ignore", seconds), hash_request(request)
-    )
+    return JobKey(_hash(tenant, "", str(plain(given))), KeyRule("ignore", seconds), hash_request(request))
 
 
 def hash_request(request: tuple[str, ...]) -> str:

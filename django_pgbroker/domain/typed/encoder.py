@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from enum import Enum
 from functools import partial
+from itertools import batched
 from typing import Any
 
 from django_pgbroker.domain.errors import InvalidPayload, PayloadTooLarge, ResultNotStored
@@ -46,6 +47,16 @@ class TypedEncoder(Encoder):
         if not issubclass(kind, bytes | bytearray) and (scalar := find_scalar(kind)):
             return self._add_scalar(scalar, value)
         return super().add_other(value, ancestors)
+
+    def add_all_at_once(self, items: Sequence[Any], kinds: set[type]) -> Converted | None:
+        scalar = SCALARS.get(type(items[0])) if len(kinds) == 1 else None
+        if scalar is None or scalar.tag not in ("uuid", "decimal", "date"):
+            return super().add_all_at_once(items, kinds)
+        data: list[str] = []
+        for batch in batched(items, 1_000):
+            data += (texts := list(map(scalar.write, batch)))
+            self.count(sum(map(len, texts)) + len(texts))
+        return data, ["list", scalar.tag]
 
     def _add_scalar(self, scalar: Scalar, value: Any) -> Converted:
         if type(value) in (bytes, bytearray):

@@ -32,6 +32,9 @@ from django_pgbroker.runtime.redaction import redacting
 #: The name of the field for a handler's ``**kwargs``. No parameter can have this name.
 OTHER_ARGUMENTS = "other arguments"
 
+#: A form leaves out longer JSON, so it need not be tried in its simplest form.
+_MAX_COMPARED = 250_000
+
 _NO_CLASSES = KnownClasses(tuple)
 
 
@@ -236,7 +239,8 @@ def _with_stored_value(field: ArgumentField, value: Any, shown: Any, *, is_decla
     field = replace(field, is_sensitive=False)
     value = shown if isinstance(shown, str) else value  # The JSON text of a Celery task, without its hidden values.
     text = _write(field, value)
-    if text is not None and _round_trips(field, text, value):
+    is_large = field.kind is FieldKind.JSON and len(text or "") > _MAX_COMPARED
+    if text is not None and not is_large and _round_trips(field, text, value):
         return replace(field, initial=text)
     return replace(field, kind=FieldKind.JSON, hint="JSON.", initial=_write_stored(value), keeps_initial=True)
 
