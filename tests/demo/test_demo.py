@@ -43,7 +43,7 @@ def test_once_succeeds_and_prints_a_summary_on_repeated_runs(demo: StartDemo, fo
     # encoding.
     assert Mentions("redriven", "2 completed") in done.lines()
     assert re.fullmatch(r"demo: 12 completed, 4 dead, 0 lost in \d+\.\d s", done.lines()[-1])
-    assert any(re.search(r"all folders: 8 files, .*, 3 folders", line) for line in done.lines())
+    assert any(re.search(r"all folders: 3 folders, 8 files, ", line) for line in done.lines())
     assert any(re.search(r"4 requests created 2 unique jobs.* [12] ran at once", line) for line in done.lines())
     assert not live_jobs_of_the_batch()
     check_comparison_finds_every_falsified_row(folder)
