@@ -20,7 +20,7 @@ type TimeOrDuration = datetime | timedelta | float
 MAX_DELAY = timedelta(days=36_525)
 MAX_TEXT_LENGTH = 200
 #: For a key that is only stored as a hash, and can be a URL or a document.
-MAX_KEY_LENGTH = 65_536
+MAX_KEY_LENGTH = 1_000_000
 
 #: The largest ID that the database can assign to a job, a worker or any other row.
 MAX_ID = 2**63 - 1

@@ -86,8 +86,12 @@ def definitions(draw):
 
 
 def as_jsonb_text(written):
-    """Serialize with sorted keys, because jsonb doesn't preserve key order."""
-    return json.dumps(written, sort_keys=True)
+    """Serialize with the keys in the order of jsonb: by their length, then by their bytes."""
+
+    def sort(pairs):
+        return dict(sorted(pairs, key=lambda pair: (len(pair[0].encode()), pair[0].encode())))
+
+    return json.dumps(json.loads(json.dumps(written), object_pairs_hook=sort))
 
 
 @given(definitions())

@@ -20,10 +20,8 @@ INVALID_VALUES = {
     "NUL in a key": ({"a\x00": 1}, ""),
     "NaN": (float("nan"), ""),
     "-inf deep down": ({"x": [float("-inf")]}, ".x[0]"),
-    "a number as key": ({1: "a"}, ""),
-    "None as key": ({None: 1}, ""),
-    "True as key": ({True: 1}, ""),
-    "set": ({1, 2}, ""),
+    "an object as key": ({object(): "a"}, "["),
+    "NaN in a set": ({float("nan")}, "[0]"),
     "a model": (Group(name="x"), ""),
 }
 

@@ -79,7 +79,7 @@ def test_nul_in_a_unique_key_is_refused_and_leaves_the_transaction_usable(declar
 def test_one_bad_item_in_a_keyed_bulk_enqueue_stores_no_job_and_no_key(declare):
     sync = declare("tests.sync", unique=True)(lambda value: None)
     with pytest.raises(InvalidPayload) as raised:
-        sync.enqueue_many({"value": value} for value in [*range(99), {1, 2}])
+        sync.enqueue_many({"value": value} for value in [*range(99), object()])
     assert (raised.value.index, Job.objects.count(), JobKey.objects.count()) == (99, 0, 0)
 
 

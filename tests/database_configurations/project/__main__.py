@@ -41,14 +41,14 @@ for connection in jobs.writable():
 finish_request()
 
 with transaction.atomic(ALIAS):
-    for name in ("plain", "atomic", "unlimited", "async", "async_in_thread") * 3:
-        enqueue(name)
     for name in ("process", "special_result", "fails", "slow_query"):
         enqueue(name)
     with suppress(BrokerDatabaseError):
         jobs.follow_up.enqueue(text=jobs.TEXT)
+    for name in ("plain", "atomic", "unlimited", "async", "async_in_thread") * 3:
+        enqueue(name)
     first = jobs.debounced.using(idempotency_key=jobs.TEXT).enqueue(text="first")
-    with suppress(BrokerDatabaseError):
+    with suppress(BrokerDatabaseError), transaction.atomic(ALIAS):  # A late call has no savepoint of its own.
         jobs.debounced.enqueue(text=jobs.TEXT)
 assert jobs.debounced.enqueue(text=jobs.TEXT[0]) == first
 jobs.fails.using(queue="new").enqueue()
