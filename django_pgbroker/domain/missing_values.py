@@ -14,13 +14,13 @@ _OTHERS = (
 class MissingValue:
     """Raises ``ResultNotStored`` on any use that Python lets an object notice, apart from ``repr()``."""
 
-    __slots__ = ("_message",)
+    __slots__ = ("message",)
 
     def __init__(self, message: str) -> None:
-        object.__setattr__(self, "_message", message)
+        object.__setattr__(self, "message", message)
 
     def __repr__(self) -> str:
-        return f"<missing value: {object.__getattribute__(self, '_message')}>"
+        return f"<missing value: {object.__getattribute__(self, 'message')}>"
 
     def __getattribute__(self, name: str) -> Any:
         """This includes ``__class__``, which ``isinstance()`` and ``json.dumps()`` read."""
@@ -28,7 +28,7 @@ class MissingValue:
 
 
 def _refuse(value: object, *_: object, **__: object) -> NoReturn:
-    raise ResultNotStored(object.__getattribute__(value, "_message"))
+    raise ResultNotStored(object.__getattribute__(value, "message"))
 
 
 for _name in (*_BINARY.split(), *(f"r{name}" for name in _BINARY.split()), *_OTHERS.split()):

@@ -127,7 +127,7 @@ class FakeStdin:
     def isatty(self) -> bool:
         return True
 
-    def readline(self) -> str:
+    def readline(self, _size: int = -1) -> str:
         return self._text
 
     read = readline

@@ -15,7 +15,7 @@ DOCUMENTED = {
 SHARED = {
     *("_claim", "_database", "_follow", "_is_class_mismatch", "_job", "_log_stall", "_memory", "_on_worker_event"),
     *("_original", "_pattern", "_pgbroker_tenants", "_query", "_retry_policy", "_store_in_order", "_tracer"),
-    *("_was_short", "_worker_id"),
+    *("_depth", "_result", "_size", "_was_short", "_worker_id"),
 }
 
 _BY_NAME = {"getattr", "hasattr", "setattr", "delattr", "__setattr__"}
