@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from django_pgbroker import InvalidOption, InvalidPayload, JobContext, JobStopped, current_job
+from django_pgbroker import InvalidOption, JobContext, JobStopped, ResultNotStored, current_job
 from django_pgbroker.testing import FakeJobContext
 
 
@@ -26,9 +26,10 @@ def test_steps_follow_the_rules_of_a_worker():
     assert ctx.run_step("new", lambda: 2) == 2
     with pytest.raises(InvalidOption):
         ctx.run_step("new", lambda: 3)
-    with pytest.raises(InvalidPayload):
-        ctx.run_step("bad", object)
     assert ctx.steps == {"old": 1, "new": 2}
+    assert ctx.run_step("bad", lambda: ...) is ...
+    with pytest.raises(ResultNotStored):
+        str(ctx.steps["bad"])
 
 
 def test_progress_and_stopping():

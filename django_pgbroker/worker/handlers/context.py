@@ -108,7 +108,9 @@ class JobContext:
 
     @cached_property
     def _step_store(self) -> StepStore:
-        return self._make_step_store(self._claim)
+        store = self._make_step_store(self._claim)
+        store.about = JobIdentity(*self.log_fields.values())
+        return store
 
     @cached_property
     def results(self) -> ParentResults:

@@ -11,6 +11,7 @@ from django.core.exceptions import SynchronousOnlyOperation
 from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import REASON_LIMIT
 from django_pgbroker.domain.errors import InvalidName, InvalidOption, InvalidPayload, ResultNotStored, show_value
+from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.missing_values import MissingValue, require
 from django_pgbroker.domain.payload import SMALL_LIMIT_BYTES, sanitise_text
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
@@ -40,6 +41,9 @@ class StepStore:
     The work is done by the time its value is saved. So a value that can't be stored raises nothing, and only a later
     attempt that uses the value fails.
     """
+
+    #: The job's fields for log records.
+    about: JobIdentity | None = None
 
     def __init__(
         self, job_id: int, lease_token: int, link: JobLink, database: str, limit_bytes: int, *, is_atomic: bool = False
@@ -165,7 +169,7 @@ class StepStore:
         if (name, reason) != self._last_warning:
             self._last_warning = name, reason
             message = f"{_describe(name)} of job {self._job_id} was {reason} A later attempt that uses it will fail."
-            telemetry.warning("result.not_stored", message, job_id=self._job_id)
+            telemetry.warning("result.not_stored", message, about=self.about)
 
 
 @contextmanager
