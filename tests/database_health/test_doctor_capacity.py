@@ -69,7 +69,8 @@ def test_bloated_table_raises_alarm_until_vacuum_full(small_allowances):
     assert set(found.figures) >= {"job", "job_payload", "archived_job", "archived_job_dead", "execution"}
     assert set(found.figures["job"]) == {"table_bytes", "toast_bytes", "index_bytes", "bloat_ratio"}
     run_sql("vacuum full pgbroker.job, pgbroker.job_payload")
-    assert check("sizes").level == "ok"
+    figures = check("sizes").figures  # Its level also depends on what earlier tests have left in the other tables.
+    assert max(figures[name]["bloat_ratio"] or 0 for name in ("job", "job_payload")) < tables.BLOATED_RATIO
 
 
 @pytest.mark.parametrize(("count", "is_sign"), [(100, False), (21_000, True)])
