@@ -23,15 +23,13 @@ from django_pgbroker.domain.errors import InvalidArguments, InvalidPayload, Pgbr
 from django_pgbroker.domain.formatting import describe_bytes
 from django_pgbroker.models import Tenant
 from django_pgbroker.operations.enqueue.argument_fields import (
+    MAX_FORM_BYTES,
     OTHER_ARGUMENTS,
     ArgumentField,
     FieldKind,
     choice_text,
     read_arguments,
 )
-
-#: The longest arguments are left out until the others fit. A browser can triple their size, and Django accepts 2.5 MB.
-MAX_FORM_BYTES = 250_000
 
 
 class ArgumentsForm(ReasonForm):

@@ -21,7 +21,7 @@ from django_pgbroker.admin.actions.buttons import record_result, token_input
 from django_pgbroker.admin.actions.confirmation import CONFIRMED, show_result
 from django_pgbroker.admin.actions.forms import ReasonForm
 from django_pgbroker.admin.display import link, shorten
-from django_pgbroker.admin.job_forms import MAX_FORM_BYTES, ArgumentsForm, CloneForm, EnqueueForm
+from django_pgbroker.admin.job_forms import ArgumentsForm, CloneForm, EnqueueForm
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, ENQUEUE_JOB, REVEAL_JOB
 from django_pgbroker.domain.errors import NotPermitted, PgbrokerError, UnknownJobType
@@ -29,7 +29,7 @@ from django_pgbroker.domain.sensitive import redact_stored
 from django_pgbroker.models import Job, JobStep
 from django_pgbroker.operations.actions.jobs import clone_job, edit_job
 from django_pgbroker.operations.actions.reveal import reveal_job
-from django_pgbroker.operations.enqueue.argument_fields import list_fields
+from django_pgbroker.operations.enqueue.argument_fields import MAX_FORM_BYTES, list_fields
 from django_pgbroker.operations.enqueue.manual import can_enqueue_manually, enqueue_manually
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.presenters.text import job_label, pretty_json

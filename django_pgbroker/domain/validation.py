@@ -10,7 +10,6 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta, tzinfo
 from enum import StrEnum
 from typing import Any, NamedTuple
-from uuid import UUID
 
 from django_pgbroker.domain.errors import InvalidOption, InvalidSchedule, show_value
 
@@ -170,11 +169,11 @@ def read_required_text(name: str, value: Any) -> str:
     return text
 
 
-def read_long_key(name: str, value: str | int | UUID) -> str:
-    """Return the text of a key that is only stored as a hash."""
+def check_key_length(name: str, value: str | int) -> None:
+    """Refuse a key that would be slow to hash."""
     with suppress(ValueError):  # The integer has more digits than Python will format.
-        if len(text := str(plain(value))) <= MAX_KEY_LENGTH:
-            return text
+        if len(str(plain(value))) <= MAX_KEY_LENGTH:
+            return
     raise InvalidOption(f"{name} must have at most {MAX_KEY_LENGTH:,} characters. Pass a hash of the value instead.")
 
 

@@ -10,7 +10,7 @@ from django.utils import timezone
 from django.utils.translation import gettext as _
 
 from django_pgbroker.admin.actions.forms import MAX_LIST_LENGTH, list_queues, set_choices
-from django_pgbroker.admin.job_forms import MAX_FORM_BYTES, describe_omitted
+from django_pgbroker.admin.job_forms import describe_omitted
 from django_pgbroker.admin.schedules.fields import (
     DAY_RULES,
     FIELDSETS,
@@ -44,7 +44,7 @@ from django_pgbroker.domain.schedules.targets import JOB_OPTIONS
 from django_pgbroker.domain.schedules.time_zones import UTC_NAME, list_zones
 from django_pgbroker.domain.validation import read_required_text
 from django_pgbroker.models import Tenant
-from django_pgbroker.operations.enqueue.argument_fields import OTHER_ARGUMENTS, list_fields
+from django_pgbroker.operations.enqueue.argument_fields import MAX_FORM_BYTES, OTHER_ARGUMENTS, list_fields
 from django_pgbroker.operations.enqueue.manual import can_enqueue_manually
 from django_pgbroker.operations.schedules.occurrences import check_entered_target
 from django_pgbroker.registry import registry

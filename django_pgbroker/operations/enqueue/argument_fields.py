@@ -32,8 +32,8 @@ from django_pgbroker.runtime.redaction import redacting
 #: The name of the field for a handler's ``**kwargs``. No parameter can have this name.
 OTHER_ARGUMENTS = "other arguments"
 
-#: A form leaves out longer JSON, so it need not be tried in its simplest form.
-_MAX_COMPARED = 250_000
+#: A form leaves out the longest arguments until the rest fit. A browser can triple the size, and Django accepts 2.5 MB.
+MAX_FORM_BYTES = 250_000
 
 _NO_CLASSES = KnownClasses(tuple)
 
@@ -239,7 +239,7 @@ def _with_stored_value(field: ArgumentField, value: Any, shown: Any, *, is_decla
     field = replace(field, is_sensitive=False)
     value = shown if isinstance(shown, str) else value  # The JSON text of a Celery task, without its hidden values.
     text = _write(field, value)
-    is_large = field.kind is FieldKind.JSON and len(text or "") > _MAX_COMPARED
+    is_large = field.kind is FieldKind.JSON and len(text or "") > MAX_FORM_BYTES
     if text is not None and not is_large and _round_trips(field, text, value):
         return replace(field, initial=text)
     return replace(field, kind=FieldKind.JSON, hint="JSON.", initial=_write_stored(value), keeps_initial=True)

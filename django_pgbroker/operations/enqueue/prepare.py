@@ -30,9 +30,9 @@ from django_pgbroker.domain.payload import encode_arguments
 from django_pgbroker.domain.validation import (
     NOT_GIVEN,
     TimeSpec,
+    check_key_length,
     read_duration,
     read_integer,
-    read_long_key,
     read_seconds,
     read_text,
     read_time,
@@ -131,7 +131,7 @@ def _make_request_key(
     job_type: JobType, arguments: Mapping[str, object], options: JobOptions, tenant: str, group_id: int | None
 ) -> JobKey:
     if isinstance(options.idempotency_key, str | int):
-        read_long_key("idempotency_key", options.idempotency_key)
+        check_key_length("idempotency_key", options.idempotency_key)
     compared = None if options.idempotency_conflict == "ignore" else arguments
     request, *former = describe_request(job_type, compared, group_id, tenant)
     key = make_idempotency_key(options.idempotency_key, tenant, get_settings().idempotency_seconds, request)

@@ -51,7 +51,7 @@ class ChunkJob:
         """Mark the job as completed, even if the handler raises later.
 
         Args:
-            result: The job's result. Must be JSON-serializable.
+            result: The job's result, which can be any value that a handler can return.
 
         Raises:
             RuntimeError: The job already has an outcome.
