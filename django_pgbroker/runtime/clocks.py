@@ -12,6 +12,11 @@ from typing import ClassVar
 from django_pgbroker.domain.validation import ProjectTime
 
 
+def read_uptime() -> float:
+    """Like ``time.monotonic()``, which a project's test can move. Use it for a time that outlives the caller's call."""
+    return time.clock_gettime(time.CLOCK_MONOTONIC) if hasattr(time, "clock_gettime") else time.monotonic()
+
+
 class AwakeClock:
     """A monotonic clock that advances by at most ``max_step`` seconds between two readings.
 

@@ -4,7 +4,6 @@ In these functions, ``own`` is the ``task_default_queue`` of this process. It st
 """
 
 import math
-import time
 from contextlib import suppress
 
 from django.db import DatabaseError, InterfaceError
@@ -12,6 +11,7 @@ from psycopg.errors import UndefinedColumn
 from psycopg.pq import TransactionStatus
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.runtime.clocks import read_uptime
 from django_pgbroker.runtime.db.django_connections import transaction_status
 from django_pgbroker.store.errors import find_sqlstate
 from django_pgbroker.store.gateway import CallerGateway
@@ -42,14 +42,14 @@ def load_name(own: str) -> bool:
     settings = get_settings()
     queue = settings.default_queue
     name, expires_at = _names.get((own, queue), (None, 0.0))
-    if time.monotonic() >= expires_at and not settings.inline:
+    if read_uptime() >= expires_at and not settings.inline:
         gateway = CallerGateway(settings.database_of(queue))
         connection = gateway.connection
         if connection.vendor != "postgresql" or transaction_status(connection) == TransactionStatus.INERROR:
             return False
         with suppress(DatabaseError, InterfaceError):
             name = find_celery_name(gateway, queue)
-            _names[own, queue] = name, math.inf if name else time.monotonic() + _RECHECK_SECONDS
+            _names[own, queue] = name, math.inf if name else read_uptime() + _RECHECK_SECONDS
     return name is not None
 
 

@@ -4,7 +4,6 @@ The function is wrapped so that it prefers a transaction-local setting, which is
 Django's connections. A test that leaves the time alone gets neither, until it calls ``run_jobs()``.
 """
 
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -19,7 +18,7 @@ from psycopg.pq import PipelineStatus, TransactionStatus
 
 from django_pgbroker.domain.validation import ProjectTime
 from django_pgbroker.operations.queries.lookups import read_clock
-from django_pgbroker.runtime.clocks import HeldTime
+from django_pgbroker.runtime.clocks import HeldTime, read_uptime
 from django_pgbroker.runtime.db.local_settings import add_source, reads_no_rows, with_local_settings
 from django_pgbroker.store.gateway import run_directly
 from django_pgbroker.testing.database import is_test_database
@@ -109,14 +108,9 @@ def _is_datetime() -> bool:
 
 
 def _measure_offset() -> tuple[float, float]:
-    before = _read_uptime()
+    before = read_uptime()
     now = ProjectTime.now().timestamp()
-    return now - _read_uptime() - _TOLERANCE_SECONDS, now - before + _TOLERANCE_SECONDS
-
-
-def _read_uptime() -> float:
-    # A test can move time.monotonic() along with the time of day.
-    return time.clock_gettime(time.CLOCK_MONOTONIC) if hasattr(time, "clock_gettime") else time.monotonic()
+    return now - read_uptime() - _TOLERANCE_SECONDS, now - before + _TOLERANCE_SECONDS
 
 
 def _has_moved() -> bool:

@@ -151,7 +151,7 @@ def test_a_large_limit_reuses_its_measurement_and_adds_its_own_jobs(make, config
         now[0] += 0.001
         return now[0]
 
-    monkeypatch.setattr(backpressure, "monotonic", monotonic)
+    monkeypatch.setattr(backpressure, "read_uptime", monotonic)
     sync = make()
     handles = sync.enqueue_many([{}] * EXACT_JOBS)
     with CaptureQueriesContext(connection) as queries:

@@ -7,6 +7,7 @@ import time
 from contextlib import nullcontext, suppress
 from types import SimpleNamespace
 
+import freezegun
 import pytest
 from django.db import connection, transaction
 
@@ -193,10 +194,9 @@ def test_only_one_insert_at_a_time_notifies(listener):
 
 
 def test_inserts_share_the_rate_limit_and_a_quiet_queue_does_not_wait(listener, monkeypatch):
-    clock = SimpleNamespace(monotonic=lambda: 1.0, sleep=time.sleep)
     with monkeypatch.context() as patch:
         patch.setattr(notifier, "WINDOW_SECONDS", 1 / 32)
-        patch.setattr(notifier, "time", clock)
+        patch.setattr(notifier, "read_uptime", lambda: 1.0)
         patch.setattr(notifier, "DIRECT_BURST", 0)
         for _ in range(BURST + 5):
             work.enqueue()
@@ -209,10 +209,10 @@ def test_inserts_share_the_rate_limit_and_a_quiet_queue_does_not_wait(listener, 
 @pytest.mark.parametrize("cause", ["own calls", "jobs of others"])
 def test_a_frequent_caller_only_waits_for_the_window_at_a_high_rate(listener, monkeypatch, cause):
     """The clock stands still between calls, so a notification that waits for its window would never arrive."""
-    clock = SimpleNamespace(now=1.0, monotonic=lambda: clock.now, sleep=time.sleep)
+    clock = SimpleNamespace(now=1.0)
     is_own = []
     with monkeypatch.context() as patch:
-        patch.setattr(notifier, "time", clock)
+        patch.setattr(notifier, "read_uptime", lambda: clock.now)
         for _ in range(200):
             clock.now += 0.01
             notify_on_commit("default", "default")
@@ -234,18 +234,27 @@ def test_a_frequent_caller_only_waits_for_the_window_at_a_high_rate(listener, mo
 
 def test_notifications_after_a_burst_are_coalesced(listener, monkeypatch):
     # These fractions add up without rounding, and the time is past that of any earlier notification.
-    now = (time.monotonic() * 4 // 1 + 2) / 4
+    now = (notifier.read_uptime() * 4 // 1 + 2) / 4
     with monkeypatch.context() as patch:
         patch.setattr("django_pgbroker.runtime.db.notifier.WINDOW_SECONDS", 1 / 32)
-        patch.setattr(
-            "django_pgbroker.runtime.db.notifier.time", SimpleNamespace(monotonic=lambda: now, sleep=time.sleep)
-        )
+        patch.setattr(notifier, "read_uptime", lambda: now)
         for _ in range(BURST):
             notify_workers("default", "default")
             assert listener.receive() == "default"
         for _ in range(500):
             notify_workers("default", "default")
         assert listener.receive(2 * WINDOW_SECONDS) is None
+
+    assert listener.receive_all() == ["default"]
+
+
+def test_a_test_that_moved_the_time_does_not_hold_back_later_notifications(listener):
+    with freezegun.freeze_time("2090-01-01"):
+        for _ in range(2 * notifier.DIRECT_BURST):
+            work.enqueue()
+    assert listener.receive_all()
+
+    work.enqueue()
 
     assert listener.receive_all() == ["default"]
 

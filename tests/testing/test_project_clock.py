@@ -46,7 +46,7 @@ HOUR = timedelta(hours=1)
 
 @contextmanager
 def with_freezegun(at, *, tick):
-    with freezegun.freeze_time(at, tick=tick) as frozen:
+    with freezegun.freeze_time(at, tick=tick, ignore=["_pytest.timing"]) as frozen:
         yield lambda duration: frozen.move_to(datetime.now(UTC) + duration)
 
 

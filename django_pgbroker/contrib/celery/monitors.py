@@ -10,6 +10,7 @@ from psycopg.pq import TransactionStatus
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.connections import use_database
+from django_pgbroker.runtime.clocks import read_uptime
 from django_pgbroker.runtime.db.django_connections import transaction_status
 from django_pgbroker.store.celery_messages import may_have_monitors
 
@@ -22,7 +23,7 @@ _checked_at, _has_monitor = -math.inf, True
 def may_have_monitor() -> bool:
     """Check on the connection that has just stored the task. Without one, the relay has to find out."""
     global _checked_at, _has_monitor
-    if (now := time.monotonic()) - _checked_at >= _CHECK_SECONDS:
+    if (now := read_uptime()) - _checked_at >= _CHECK_SECONDS:
         found = True
         with suppress(Error, psycopg.Error):
             found = use_database(_check)

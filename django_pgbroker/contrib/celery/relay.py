@@ -22,6 +22,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.connections import BrokerConnectionError
 from django_pgbroker.operations.databases import list_open_transactions
+from django_pgbroker.runtime.clocks import read_uptime
 from django_pgbroker.runtime.db.connections import describe_error
 from django_pgbroker.runtime.db.listener import Background, worker_connections
 from django_pgbroker.runtime.db.notifier import find_idle_seconds
@@ -122,7 +123,7 @@ class Relay:
                 except Exception as error:
                     future.set_exception(error)
             try:
-                self._work(time.monotonic())
+                self._work(read_uptime())
             except Exception as error:
                 self._log_failure(error)
                 self._is_failing = self._is_notified = True
@@ -139,7 +140,7 @@ class Relay:
         return bool(self._connection and self._connection.listener and not self._connection.listener.is_pooled)
 
     def _seconds_to_wait(self) -> float | None:
-        now = time.monotonic()
+        now = read_uptime()
         if not self._subscriptions:
             due_at = self._close_at
         else:
@@ -171,7 +172,7 @@ class Relay:
                 subscribed[1](queue, body)
 
     def _use_connection[T](self, function: Callable[[Gateway], T]) -> T:
-        self._close_at = time.monotonic() + find_idle_seconds()
+        self._close_at = read_uptime() + find_idle_seconds()
         with self._connect().borrow() as gateway:
             result = function(gateway)
         self._is_failing = False

@@ -4,7 +4,6 @@ import json
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from time import monotonic
 from typing import NamedTuple
 
 from django.core.signals import setting_changed
@@ -13,6 +12,7 @@ from django_pgbroker.conf import Settings, get_settings
 from django_pgbroker.domain.errors import QueueFull, QuotaExceeded
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.limits.quotas import is_large_quota
+from django_pgbroker.runtime.clocks import read_uptime
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits.quotas import find_enqueue_delay, measure, record_enqueues
 
@@ -100,7 +100,7 @@ def record_usage(gateway: CallerGateway, demands: Sequence[Demand]) -> None:
 
 
 def _find_usage(gateway: CallerGateway, demand: Demand) -> int:
-    key, started = (gateway.alias, demand.quota, demand.name), monotonic()
+    key, started = (gateway.alias, demand.quota, demand.name), read_uptime()
     is_large = is_large_quota(demand.quota, demand.limit)
     measurement = _measurements.get(key)
     if (
@@ -112,12 +112,12 @@ def _find_usage(gateway: CallerGateway, demand: Demand) -> int:
     is_shared = demand.quota == "queue" and get_settings().tenancy
     statement = "count_shared_queue_depth" if is_shared else _STATEMENTS[demand.quota]
     used = measure(gateway, statement, demand.name, demand.limit)
-    seconds = monotonic() - started
+    seconds = read_uptime() - started
     _measurements.pop(key, None)
     if is_large or seconds > _SLOW_SECONDS:
         if len(_measurements) >= _MAX_MEASUREMENTS:
             _measurements.clear()
-        _measurements[key] = _Measurement(used, monotonic() + min(seconds * REUSE_FACTOR, _MAX_REUSE_SECONDS))
+        _measurements[key] = _Measurement(used, read_uptime() + min(seconds * REUSE_FACTOR, _MAX_REUSE_SECONDS))
     return used
 
 

@@ -22,6 +22,7 @@ from psycopg.pq import TransactionStatus
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
+from django_pgbroker.runtime.clocks import read_uptime
 from django_pgbroker.runtime.db.connections import IDLE_SECONDS, open_stateless_gateway
 from django_pgbroker.runtime.db.interruptions import finish_interrupted_statement
 from django_pgbroker.runtime.db.listener import BREAKERS_CHANGED, CHANNEL, worker_connections
@@ -87,20 +88,20 @@ class Notifier:
 
     def is_quiet(self) -> bool:
         """Count a notification, and return whether they are rare. A count that is lost in a race doesn't matter."""
-        now = time.monotonic()
+        now = read_uptime()
         self._quiet_at = _spend(self._quiet_at, now, DIRECT_BURST + BURST, WINDOW_SECONDS)
         return self._quiet_at <= now + DIRECT_BURST * WINDOW_SECONDS
 
     def is_prompt(self) -> bool:
         """Like ``is_quiet()``, for the rate up to which they don't wait for the window."""
-        now = time.monotonic()
+        now = read_uptime()
         self._prompt_at = _spend(self._prompt_at, now, DIRECT_BURST + BURST, PROMPT_SECONDS)
         return self._prompt_at <= now + DIRECT_BURST * PROMPT_SECONDS
 
     def count_other_jobs(self, alias: str, job_id: int) -> None:
         others, self._job_ids[alias] = job_id - self._job_ids.get(alias, job_id) - 1, job_id
         if others > 0:
-            self._prompt_at = _spend(self._prompt_at, time.monotonic(), DIRECT_BURST + BURST, PROMPT_SECONDS, others)
+            self._prompt_at = _spend(self._prompt_at, read_uptime(), DIRECT_BURST + BURST, PROMPT_SECONDS, others)
 
     def _due_at(self, notification: Notification) -> float:
         if self._waiting.get(notification):
@@ -111,11 +112,11 @@ class Notifier:
         self._refilled_at[notification] = _spend(self._refilled_at.get(notification, now), now, BURST, WINDOW_SECONDS)
 
     def may_send(self, notification: Notification) -> bool:
-        return notification not in self._waiting and self._due_at(notification) <= time.monotonic()
+        return notification not in self._waiting and self._due_at(notification) <= read_uptime()
 
     def record(self, notification: Notification) -> None:
         with self._changed:
-            self._record_sent(notification, time.monotonic())
+            self._record_sent(notification, read_uptime())
 
     def is_waiting(self, notification: Notification) -> bool:
         return notification in self._waiting
@@ -152,9 +153,9 @@ class Notifier:
     def _take_due(self) -> list[Notification]:
         """Wait for notifications that are due and return them. Return an empty list after the idle time."""
         with self._changed:
-            idle_at = time.monotonic() + find_idle_seconds()
+            idle_at = read_uptime() + find_idle_seconds()
             while True:
-                now = time.monotonic()
+                now = read_uptime()
                 idle_at = now if self._is_closing else idle_at
                 due_at = {notification: self._due_at(notification) for notification in self._waiting}
                 if due := [notification for notification, time_due in due_at.items() if time_due <= now]:
