@@ -13,10 +13,33 @@ from django_pgbroker.store.arrays import array_of_booleans, array_of_integers, a
 from django_pgbroker.store.encoding import storable_results
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.personal_data.holds import HOLD_LOCK
+from django_pgbroker.store.sessions import TRANSFER_SECONDS, send_allow_transfer
+
+#: Return values up to this total length cross a slow network within the usual time limits.
+_UPLOAD_CHARACTERS = 200_000
+_MIN_BYTES_PER_SECOND = 80_000
+
+
+def needs_upload(results: Sequence[AttemptResult]) -> bool:
+    return sum([len(each.result) for each in results if each.result]) > _UPLOAD_CHARACTERS
+
+
+def send_upload_results(gateway: Gateway, results: Sequence[AttemptResult]) -> None:
+    """Send this first in a transaction, and later ``send_acknowledge_jobs()`` with the same results."""
+    ordered = sorted(storable_results(gateway.connection, results), key=itemgetter(0))
+    text = array_of_texts(each.result for each in ordered)
+    send_allow_transfer(gateway)
+    gateway.expect_upload(min(len(text.encode()) / _MIN_BYTES_PER_SECOND, TRANSFER_SECONDS))
+    gateway.send("upload_results", {"results": text})
 
 
 def send_acknowledge_jobs(
-    gateway: Gateway, results: Sequence[AttemptResult], *, only_expired: bool = False, spared: Collection[int] = ()
+    gateway: Gateway,
+    results: Sequence[AttemptResult],
+    *,
+    only_expired: bool = False,
+    spared: Collection[int] = (),
+    is_uploaded: bool = False,
 ) -> psycopg.Cursor[Any]:
     """Send ``acknowledge_jobs`` without waiting. Read the result with ``read_ack_report()``."""
     results = storable_results(gateway.connection, results)
@@ -32,7 +55,7 @@ def send_acknowledge_jobs(
             "next_states": array_of_integers(next_states),
             "delays": array_of_numbers(delays if min(next_states) < JobState.COMPLETED else ()),
             "run_microseconds": array_of_integers(run_microseconds),
-            "results": array_of_texts(_unless_null(return_values)),
+            "results": None if is_uploaded else array_of_texts(_unless_null(return_values)),
             "errors": array_of_texts([error and _encode_error(error) for error in _unless_null(errors)]),
             "reasons": array_of_texts(_unless_null(reasons)),
             "causes": array_of_integers(causes if min(next_states) < JobState.COMPLETED or any(causes) else ()),

@@ -12,6 +12,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.limits.admission import send_admit_jobs
+from django_pgbroker.store.sessions import send_allow_transfer
 
 #: No lower bound: scan the claim index from its start.
 NO_LOWER_BOUND = float("-inf")
@@ -112,10 +113,25 @@ def read_claimed_jobs(*cursors: psycopg.Cursor[Any]) -> list[ClaimedJob]:
 
 
 def load_large_arguments(gateway: Gateway, claims: Sequence[ClaimedJob], max_bytes: int) -> list[ClaimedJob]:
-    """Return the first claims with their arguments, until those that were not loaded yet have reached ``max_bytes``."""
+    """Return the first claims with their arguments, until those that were not loaded yet have reached ``max_bytes``.
+
+    This is a transaction of its own, with time for a slow network.
+    """
+    cursor = None
+    if max_bytes > 0:
+        with gateway.pipelined_transaction():
+            send_allow_transfer(gateway)
+            cursor = _send_load_arguments(gateway, claims, max_bytes)
+    return _read_arguments(cursor, claims)
+
+
+def _send_load_arguments(gateway: Gateway, claims: Sequence[ClaimedJob], max_bytes: int) -> psycopg.Cursor[Any] | None:
     ids = [claim.id for claim in claims if claim.arguments == NOT_LOADED]
-    params = {"ids": array_of_integers(ids), "bytes": max_bytes}
-    texts: dict[int, str | None] = dict(gateway.fetch("load_large_arguments", params)) if ids and max_bytes > 0 else {}
+    return gateway.send("load_large_arguments", {"ids": array_of_integers(ids), "bytes": max_bytes}) if ids else None
+
+
+def _read_arguments(cursor: psycopg.Cursor[Any] | None, claims: Sequence[ClaimedJob]) -> list[ClaimedJob]:
+    texts: dict[int, str | None] = dict(cursor.fetchall()) if cursor else {}
     loaded = []
     for claim in claims:
         if claim.arguments != NOT_LOADED:
@@ -130,7 +146,8 @@ def load_large_arguments(gateway: Gateway, claims: Sequence[ClaimedJob], max_byt
 def load_all_arguments(gateway: Gateway, claims: Sequence[ClaimedJob]) -> list[ClaimedJob]:
     loaded: list[ClaimedJob] = []
     while len(loaded) < len(claims):
-        loaded += load_large_arguments(gateway, claims[len(loaded) :], BATCH_BYTES)
+        rest = claims[len(loaded) :]
+        loaded += _read_arguments(_send_load_arguments(gateway, rest, BATCH_BYTES), rest)
     return loaded
 
 

@@ -5,6 +5,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from contextvars import ContextVar
 from datetime import UTC, datetime
 from functools import cache
+from time import monotonic
 from typing import Any
 
 import psycopg
@@ -116,6 +117,9 @@ class Gateway:
         alias: The key of ``settings.DATABASES`` that the connection was created from.
     """
 
+    #: Whether the connection's settings are ours to change.
+    has_own_session = True
+
     def __init__(self, connection: psycopg.Connection[Row], alias: str = DEFAULT_DB_ALIAS) -> None:
         self.connection = connection
         self.alias = alias
@@ -128,6 +132,11 @@ class Gateway:
     def set_response_timeout(self, seconds: float) -> None:
         """Limit how long to wait for each response from the server, including a wait in progress."""
         self.connection.silence_seconds = seconds  # type: ignore[attr-defined]
+
+    def expect_upload(self, seconds: float) -> None:
+        """Let the current pipelined transaction go without a response for this long from now."""
+        if self.has_own_session:
+            self.connection.uploads_until = monotonic() + seconds  # type: ignore[attr-defined]
 
     def send(self, name: str, params: Params | None = None) -> psycopg.Cursor[Row]:
         """Run a statement and return its cursor. In a pipeline, the result arrives later."""
@@ -185,6 +194,8 @@ class Gateway:
             with suppress(psycopg.Error):
                 self.connection.rollback()
             raise
+        finally:
+            self.expect_upload(0)
 
     def _begin(self) -> None:
         self.connection.execute("begin")

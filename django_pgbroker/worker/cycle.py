@@ -13,11 +13,13 @@ from django_pgbroker.domain.progress import ProgressReport
 from django_pgbroker.domain.records import NOT_LOADED, AckReport, AttemptResult, ClaimedJob, PollStatus, Promotion
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.acknowledge import (
+    needs_upload,
     read_ack_report,
     read_acknowledged,
     send_acknowledge_jobs,
     send_acknowledge_successes,
     send_lock_outcomes,
+    send_upload_results,
 )
 from django_pgbroker.store.atomic_jobs import send_count_completed_jobs
 from django_pgbroker.store.claim import (
@@ -212,28 +214,13 @@ def run_cycle(  # noqa: PLR0917
         psycopg.DataError: An outcome cannot be stored. Nothing was committed.
     """
     gateway = session.gateway
-    progressed = released = woken = None
-    acknowledged = []
+    released = woken = None
     bounded = [poller for poller in session.pollers if poller.bounds.is_slow]
-    successes, others = _split_successes(results) if is_optimistic else ((), results)
     shortcut = polls[0].shortcut if len(polls) == 1 else None
     is_one_statement = shortcut and not (results or reports or recorded or freed_keys or bounded)
     skips_wake = shortcut is Shortcut.SUCCESSORS and bool(freed_keys)
     with nullcontext() if is_one_statement else gateway.pipelined_transaction(meanwhile):
-        omitting = session.directory.omitting_successes
-        timeouts, unstarted = list_retried_timeouts(others), list_refundable(others)
-        if results and (omitting or reports or timeouts or unstarted):
-            send_lock_outcomes(gateway, results, omitting)
-        if reports:
-            progressed = send_record_progress(gateway, reports)
-        if timeouts:
-            send_record_timeouts(gateway, timeouts)
-        if unstarted:
-            send_list_unused_tokens(gateway, unstarted)
-        if successes:
-            acknowledged.append(send_acknowledge_successes(gateway, successes))
-        if others:
-            acknowledged.append(send_acknowledge_jobs(gateway, others))
+        acknowledged, progressed, returns_tokens = _send_outcomes(session, results, reports, is_optimistic)
         if recorded:
             send_count_completed_jobs(gateway, recorded)
         completed = [each.job_id for each in (*results, *recorded) if each.next_state is JobState.COMPLETED]
@@ -241,10 +228,10 @@ def run_cycle(  # noqa: PLR0917
             released = send_release_dependents(gateway, sorted(completed))
         admitting = {poll.poller.queue_id for poll in polls if poll.admits}
         if skips_wake:
-            send_lock_freed_keys(gateway, freed_keys, returns_tokens=bool(unstarted))
-        elif freed_keys or admitting or unstarted:
+            send_lock_freed_keys(gateway, freed_keys, returns_tokens=returns_tokens)
+        elif freed_keys or admitting or returns_tokens:
             woken = send_wake_parked_jobs(
-                gateway, freed_keys, admitting, is_bounded=bool(bounded), returns_tokens=bool(unstarted)
+                gateway, freed_keys, admitting, is_bounded=bool(bounded), returns_tokens=returns_tokens
             )
         found = [PollResult(session, poll, freed_keys) for poll in polls]
         pending = send_read_pending_jobs(gateway) if bounded else None
@@ -267,6 +254,28 @@ def run_cycle(  # noqa: PLR0917
         parents_to_retry=tuple(released_jobs.unfinished_parents),
         unblocked_queues=frozenset(released_jobs.queues) if released else None,
     )
+
+
+def _send_outcomes(
+    session: Session, results: Sequence[AttemptResult], reports: Sequence[ProgressReport], is_optimistic: bool
+) -> tuple[list[psycopg.Cursor[Any]], psycopg.Cursor[Any] | None, bool]:
+    """Return the cursors of the acknowledgements and of the progress, and whether there are tokens to return."""
+    gateway, omitting = session.gateway, session.directory.omitting_successes
+    if uploads := needs_upload(results):
+        send_upload_results(gateway, results)
+    successes, others = _split_successes(results) if is_optimistic and not uploads else ((), results)
+    timeouts, unstarted = list_retried_timeouts(others), list_refundable(others)
+    if results and (omitting or reports or timeouts or unstarted):
+        send_lock_outcomes(gateway, results, omitting)
+    progressed = send_record_progress(gateway, reports) if reports else None
+    if timeouts:
+        send_record_timeouts(gateway, timeouts)
+    if unstarted:
+        send_list_unused_tokens(gateway, unstarted)
+    acknowledged = [send_acknowledge_successes(gateway, successes)] if successes else []
+    if others:
+        acknowledged.append(send_acknowledge_jobs(gateway, others, is_uploaded=uploads))
+    return acknowledged, progressed, bool(unstarted)
 
 
 def _remember_pending(pollers: Sequence[QueuePoller], found: Sequence[PollResult], job_ids: set[int]) -> None:

@@ -2,6 +2,7 @@
 
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Container, Iterable, Sequence
 from contextlib import suppress
 
@@ -9,6 +10,7 @@ import django.db
 import psycopg
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.attempt_results import release
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.runtime.db.connections import is_out_of_connections
@@ -18,7 +20,9 @@ from django_pgbroker.runtime.db.notifier import notify_workers
 from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
 from django_pgbroker.runtime.signal_sender import SignalCall, flush_signals, send_later
 from django_pgbroker.runtime.stopping import Stopping
+from django_pgbroker.store.acknowledge import needs_upload
 from django_pgbroker.store.errors import is_read_only
+from django_pgbroker.store.sessions import TRANSFER_SECONDS
 from django_pgbroker.worker.breakers import BreakerReporter
 from django_pgbroker.worker.claims import release_waiting
 from django_pgbroker.worker.connections import WorkerConnections
@@ -389,8 +393,10 @@ class Worker:
         reports = self._state.progress.take(results)
         recorded: list[tuple[AttemptResult, ClaimedJob]] = []
         try:
-            if not results:
+            if (uploads := needs_upload(results)) or not results:  # Until then, nothing renews their leases.
                 self._dispatch_claims()
+            if uploads:
+                self.health.record_iteration(TRANSFER_SECONDS)
             holders = self._state.in_flight.key_holders(results)
             session.expect_limited_jobs({claim.queue_id for claim in holders}, time.monotonic())
             if results or self._state.in_flight.has_recorded:
@@ -421,9 +427,8 @@ class Worker:
         self._state.progress.end_cycle(report.progressed, self._state.in_flight.identify)
         self._after_cycle(session, report, recorded)
         self._sync_breakers([*self._found, *report.found])
-        self._dispatch_claims()
-        self._found = report.found
-        if not self._state.inbox.has_items or self._state.in_flight.large_arguments:
+        has_waited, self._found = bool(self._found), self._found + report.found
+        if has_waited or not self._state.inbox.has_items or self._state.in_flight.large_arguments:
             self._dispatch_claims()
 
     def _plan_polls(self) -> list[Poll]:
@@ -509,13 +514,21 @@ class Worker:
     def _dispatch_claims(self) -> None:
         """Track the jobs of the last poll cycle as in flight, and give them to their pools."""
         now = time.monotonic()
-        waiting, self._found = self._found, []
-        for found in waiting:
+        waiting, self._found = deque((each, self._directory.apply_timeouts(each.claims)) for each in self._found), []
+        for found, claims in waiting:  # All come first, because their leases must be renewed while arguments load.
             found.update_poller(now)
             self.claim_stats.add(found.poll.poller.name, found.claims, now)
-            self._state.in_flight.add(claims := self._directory.apply_timeouts(found.claims))
-            claims = self._dispatcher.load_arguments(found, claims)
-            self._dispatcher.give(self._suspects.hold(found.poll.poller, claims), is_early=found.poll.is_early)
+            self._state.in_flight.add(claims)
+        try:
+            while waiting:
+                found, claims = waiting.popleft()
+                if found.has_large_arguments:
+                    self.health.record_iteration(TRANSFER_SECONDS)
+                claims = self._dispatcher.load_arguments(found, claims)
+                self._dispatcher.give(self._suspects.hold(found.poll.poller, claims), is_early=found.poll.is_early)
+        finally:
+            for _, claims in waiting:
+                self._state.in_flight.accept(map(release, claims))
 
     def _dispatch_small_claims(self) -> None:
         """Large arguments need a statement, which has to wait until the current poll cycle has ended."""

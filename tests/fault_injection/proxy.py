@@ -1,4 +1,4 @@
-"""A loopback TCP proxy for PostgreSQL that can stall traffic without either side noticing."""
+"""A loopback TCP proxy for PostgreSQL that can slow down or stall traffic without either side noticing."""
 
 import asyncio
 import contextlib
@@ -11,9 +11,11 @@ class Proxy:
 
     Args:
         database: The server's ``DATABASES`` entry. Its HOST may be a Unix socket directory.
+        bytes_per_second: The speed of each connection in each direction.
     """
 
-    def __init__(self, database: dict[str, Any]) -> None:
+    def __init__(self, database: dict[str, Any], bytes_per_second: float | None = None) -> None:
+        self._bytes_per_second = bytes_per_second
         self._database = database
         self._loop = asyncio.new_event_loop()
         self._flowing = asyncio.Event()
@@ -80,5 +82,7 @@ class Proxy:
         with contextlib.suppress(ConnectionError):
             while data := await reader.read(65536):
                 await self._flowing.wait()
+                if self._bytes_per_second:
+                    await asyncio.sleep(len(data) / self._bytes_per_second)
                 writer.write(data)
                 await writer.drain()

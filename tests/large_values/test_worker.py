@@ -50,7 +50,7 @@ def peaks(monkeypatch):
         return begin_cycle(in_flight, limit)
 
     def measure_statement(gateway, name, params=None):
-        peaks["sent"] = max(peaks["sent"], len((params or {}).get("results", "")))
+        peaks["sent"] = max(peaks["sent"], len((params or {}).get("results") or ""))
         return send(gateway, name, params)
 
     monkeypatch.setattr(InFlightJobs, "begin_cycle", measure_cycle)

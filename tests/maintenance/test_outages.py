@@ -216,6 +216,20 @@ def test_a_frozen_scheduler_loses_its_locks(schedules, gateway, monkeypatch, end
     assert schedules.made(schedule) == [NOON]
 
 
+@pytest.mark.parametrize("role", ["worker a", "maintenance"])
+def test_a_worker_that_has_only_read_gets_time_for_a_slow_network(gateway, rows, monkeypatch, role):
+    monkeypatch.setattr(sessions, "FROZEN_SECONDS", 0.0)
+    with open_gateway("default", role).connection as reader:
+        reader.execute("begin; select from pgbroker.job_payload", prepare=False)
+        waiting = "select wait_event = 'ClientRead' from pg_stat_activity where pid = %s"
+        wait_until(lambda: rows.one(waiting, reader.info.backend_pid), "it waits for its client")
+        if role != "maintenance":
+            assert sessions.terminate_frozen_sessions(gateway, 10) == []
+            monkeypatch.setattr(sessions, "TRANSFER_SECONDS", 0.0)
+        assert sessions.terminate_frozen_sessions(gateway, 10) == [f"pgbroker {role}"]
+        reader.close()
+
+
 def test_only_internal_sessions_idle_in_transaction_are_terminated(gateway, rows, monkeypatch):
     pipelined, idle, foreign = (open_gateway("default", role).connection for role in ("worker a", "worker b", "shop"))
     try:
