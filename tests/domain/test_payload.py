@@ -106,8 +106,10 @@ REFUSED: dict[str, list[object]] = {
     "nesting deeper than 100 levels": [nest(100)],
     "any other object": [Thing(), Thing, object(), len, Ellipsis, 1j],
 }
-#: Rows of the table that have their own tests below.
+#: Rows of the table that have their own tests, below or in typed_arguments/test_values.py.
 ELSEWHERE = {
+    "a subclass of those, such as pandas' `Timestamp`",
+    "a dataclass with an attribute that is no field, and that its constructor doesn't restore",
     "`SafeString`, `Markup` or another `str` subclass",
     "a value over the size limit",
 }

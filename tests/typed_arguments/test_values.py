@@ -2,10 +2,12 @@
 
 import json
 import sys
+import threading
 import warnings
 from dataclasses import InitVar, dataclass
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
+from functools import cached_property
 from typing import Annotated, Literal, NewType
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -160,6 +162,53 @@ class Unreadable:
 
     def __getattribute__(self, name):
         return 1 / 0 if name == "value" else super().__getattribute__(name)
+
+
+@dataclass
+class Derived:
+    net: int
+    note = None
+
+    def __post_init__(self):
+        self.gross, self.lock = self.net * 2, threading.Lock()
+
+    @cached_property
+    def half(self):
+        return self.net / 2
+
+
+def test_attributes_that_a_dataclass_derives_are_restored():
+    sent = Derived(4)
+    assert sent.half == 2
+
+    arrived = deliver(taking(Derived), sent)
+
+    assert (arrived.gross, arrived.half) == (8, 2)
+
+
+@pytest.mark.parametrize("name", ["note", "gross", "other"])
+def test_an_attribute_that_would_not_arrive_is_refused(name):
+    setattr(sent := Derived(4), name, 7)
+    with pytest.raises(InvalidPayload, match=f"Derived.{name}"):
+        deliver(taking(Derived), sent)
+
+
+class Precise(datetime):
+    """Like a timestamp of pandas."""
+
+    nanosecond = 0
+    __hash__ = datetime.__hash__
+
+    def __eq__(self, other):
+        return super().__eq__(other) and self.nanosecond == getattr(other, "nanosecond", 0)
+
+
+def test_a_subclass_of_a_time_is_refused_unless_it_arrives_equal():
+    sent = Precise(2027, 10, 31, 2, 30, tzinfo=BERLIN, fold=1)
+    assert deliver(taking(datetime), sent).timestamp() == sent.timestamp()
+    sent.nanosecond = 1
+    with pytest.raises(InvalidPayload, match="Precise"):
+        deliver(taking(datetime), sent)
 
 
 class Tagged(pydantic.BaseModel):

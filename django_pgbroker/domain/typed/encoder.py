@@ -18,6 +18,8 @@ from django_pgbroker.domain.typed.supported_types import (
     Scalar,
     describe_scalar,
     dump_record,
+    equals_its_base,
+    find_lost_attribute,
     find_scalar,
     is_pydantic,
 )
@@ -45,6 +47,9 @@ class TypedEncoder(Encoder):
         if issubclass(kind, str):
             return self._add_string_subclass(value)
         if not issubclass(kind, bytes | bytearray) and (scalar := find_scalar(kind)):
+            if not equals_its_base(scalar, value):
+                hint = f"This {kind.__name__} would arrive as another value. Convert it to a plain {scalar.tag}."
+                raise InvalidPayload("", hint)
             return self._add_scalar(scalar, value)
         return super().add_other(value, ancestors)
 
@@ -124,7 +129,9 @@ class TypedEncoder(Encoder):
             data, inner = self.add(value.value, ancestors)
         else:
             self.has_records = True
-            data, inner = self.add_members(dump_record(value), ancestors)
+            data, inner = self.add_members(fields := dump_record(value), ancestors)
+            if lost := find_lost_attribute(value, fields):
+                raise InvalidPayload("", f"{kind.__qualname__}.{lost} would not arrive. Declare it as a field.")
         return data, [tag, name] if inner is None else [tag, name, inner]
 
     def _add_model(self, model: Any, ancestors: Ancestors) -> Converted:

@@ -1,5 +1,6 @@
 """Convert the supported types to and from JSON: standard scalars, dataclasses and named tuples."""
 
+import copy
 import dataclasses
 import re
 import sys
@@ -30,6 +31,23 @@ def dump_record(value: Any) -> dict[str, Any]:
     if isinstance(value, tuple):
         return dict(value._asdict())  # type: ignore[attr-defined]
     return {each.name: getattr(value, each.name) for each in dataclasses.fields(value) if hasattr(value, each.name)}
+
+
+def find_lost_attribute(value: Any, fields: Mapping[str, Any]) -> str | None:
+    """Return an attribute that is no field, and that neither the constructor nor a cached property would restore."""
+    kind = type(value)
+    names = [
+        name
+        for name in getattr(value, "__dict__", ())
+        if not (name in fields or name.startswith("__") or hasattr(getattr(kind, name, None), "__get__"))
+    ]
+    restored = load_record(kind, copy.deepcopy(fields)) if names else None
+    for name in names:
+        sent = getattr(value, name)
+        is_data = type(sent) in (type(None), bool, int, float, str, dict, *COLLECTIONS.values(), *SCALARS)
+        if not hasattr(restored, name) or (is_data and getattr(restored, name) != sent):
+            return name
+    return None
 
 
 def load_record(kind: Any, values: Mapping[str, Any]) -> Any:
@@ -94,6 +112,14 @@ SCALARS_BY_TAG = {scalar.tag: scalar for scalar in SCALARS.values()}
 def find_scalar(kind: type) -> Scalar | None:
     """Return the entry for a class or for its nearest base class."""
     return next((SCALARS[base] for base in kind.__mro__ if base in SCALARS), None)
+
+
+def equals_its_base(scalar: Scalar, value: Any) -> bool:
+    """Return whether a subclass's instance arrives as an equal value. Those of pandas can have nanoseconds."""
+    restored = scalar.read(scalar.write(value))
+    if isinstance(restored, datetime | time):  # In a repeated hour, times in different zones are never equal.
+        restored = restored.replace(tzinfo=value.tzinfo, fold=value.fold)
+    return bool(value == restored)
 
 
 def describe_scalar(scalar: Scalar, value: Any) -> str | list[Any]:
