@@ -43,7 +43,7 @@ from django_pgbroker.domain.sensitive import (
     redact_stored,
 )
 from django_pgbroker.domain.typed.order import find_dict_order
-from django_pgbroker.domain.typed.serialization import encode, take_apart, with_order, without_order
+from django_pgbroker.domain.typed.serialization import encode, list_ordered, take_apart, with_order, without_order
 from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.encryption import decrypt_arguments, encrypt_arguments, find_sensitive
 from django_pgbroker.runtime.redaction import redacting, remember_secrets
@@ -133,7 +133,9 @@ def encrypt_payload(job_type: str, text: str, tenant: str, *, rotate: bool = Fal
     """Apply ``encrypt_arguments()`` to complete JSON text. Return the same text if there is nothing to do."""
     stored = json.loads(text)
     encrypted = encrypt_arguments(stored, find_sensitive(job_type), tenant, rotate=rotate)
-    return text if encrypted == stored else write_stored(encrypted)
+    if without_order(encrypted) == without_order(stored):
+        return text
+    return write_stored(encrypted, list_ordered(stored))
 
 
 def has_secrets(job_type: JobType, text: str | None) -> bool:

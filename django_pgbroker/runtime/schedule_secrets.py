@@ -9,9 +9,10 @@ from contextlib import suppress
 from typing import Any
 
 from django_pgbroker.domain.errors import EncryptionKeyUnavailable
+from django_pgbroker.domain.payload import RESERVED_KEYS
 from django_pgbroker.domain.schedules.spec import upgrade_stored
-from django_pgbroker.domain.sensitive import StoredArguments
-from django_pgbroker.domain.typed.serialization import encode, split_types, with_order
+from django_pgbroker.domain.sensitive import StoredArguments, list_sensitive
+from django_pgbroker.domain.typed.serialization import encode, list_ordered, split_types, with_order, without_order
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.encryption import decrypt_arguments, encrypt_arguments, find_sensitive, redact_arguments
 from django_pgbroker.runtime.hidden_arguments import keep_hidden
@@ -21,9 +22,24 @@ type Path = tuple[str, ...]
 
 def encrypt_definition(definition: Any, tenant: str, *, rotate: bool = False) -> Any:
     def encrypt(_: Path, job: str, stored: Any) -> Any:
-        return with_order(encrypt_arguments(_convert(job, stored), find_sensitive(job), tenant, rotate=rotate))
+        encrypted = encrypt_arguments(_convert(job, stored), find_sensitive(job), tenant, rotate=rotate)
+        return _order_like(stored, job, encrypted)
 
     return _change(definition, encrypt)
+
+
+def _order_like(stored: Any, job: str, changed: Any) -> Any:
+    """Return ``changed`` with the order that ``stored`` gives the handler's ``**kwargs``.
+
+    The other arguments are sorted, so that equal definitions get the same record, whether they were encrypted or not.
+    """
+    if (job_type := registry.find(job)) is None:
+        return with_order(changed, list_ordered(stored))
+    if not job_type.signature.accepts_kwargs:
+        return with_order(changed)
+    changed, hidden = without_order(changed), {*list_sensitive(stored, job_type.sensitive), *RESERVED_KEYS}
+    keywords = [name for name in job_type.signature.list_extra(without_order(stored)) if name not in hidden]
+    return with_order({name: changed[name] for name in (*sorted(changed.keys() - keywords), *keywords)}, keywords)
 
 
 def _convert(job: str, stored: Any) -> Any:
@@ -38,7 +54,7 @@ def _convert(job: str, stored: Any) -> Any:
 
 
 def decrypt_definition(definition: Any, tenant: str) -> Any:
-    return _change(definition, lambda _path, _job, stored: with_order(decrypt_arguments(stored, tenant)))
+    return _change(definition, lambda _, job, stored: _order_like(stored, job, decrypt_arguments(stored, tenant)))
 
 
 def redact_definition(definition: Any) -> Any:

@@ -17,7 +17,7 @@ from django_pgbroker.domain.payload import (
     dump_json,
     encode_arguments,
 )
-from django_pgbroker.domain.typed.serialization import encode, with_order, without_order
+from django_pgbroker.domain.typed.serialization import encode, list_ordered, with_order, without_order
 from django_pgbroker.domain.validation import MAX_TEXT_LENGTH, plain, read_integer, read_required_text, read_seconds
 from django_pgbroker.domain.workflows.completion import Completion, at_least, read_completion, share
 from django_pgbroker.domain.workflows.dependencies import read_failure_policy
@@ -119,7 +119,7 @@ def _read_arguments(given: object) -> dict[str, Any]:
         text = encode_arguments(without_order(dict(given)))
     else:
         text = encode(dict(given), "arguments", DEFAULT_LIMIT_BYTES)
-    return with_order(json.loads(text))
+    return with_order(json.loads(text), list_ordered(given))
 
 
 @dataclass(frozen=True)

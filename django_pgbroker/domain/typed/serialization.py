@@ -128,6 +128,14 @@ def with_order(stored: Mapping[str, Any], keywords: Collection[str] = ()) -> dic
     return {**stored, TYPES_KEY: {**types, ORDER_KEY: order}} if order and type(types) is dict else dict(stored)
 
 
+def list_ordered(stored: Mapping[str, Any]) -> list[str]:
+    """Return the ``keywords`` with which ``with_order()`` keeps the order that is recorded for the arguments."""
+    match stored.get(TYPES_KEY):
+        case dict(types) if type(order := types.get(ORDER_KEY)) is list and any(order[:1]):
+            return list(without_order(dict(stored)))
+    return []
+
+
 def without_order(stored: Any) -> Any:
     """Return a stored value with its dicts in order, and without the record of that."""
     if type(stored) is not dict or TYPES_KEY not in stored:

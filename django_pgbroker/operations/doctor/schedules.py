@@ -176,9 +176,10 @@ def _find_difference(declared: DeclaredSchedule, row: Any, owner: str) -> str | 
         return "declared in code but marked as removed in the database"
     try:
         stored = decrypt_definition(upgrade_stored(row.definition), declared.tenant)
+        wanted = decrypt_definition(declared.spec.as_json(), declared.tenant)
     except PgbrokerError as error:
         return str(error)
-    return None if stored == declared.spec.as_json() else "definition differs from the database"
+    return None if stored == wanted else "definition differs from the database"
 
 
 def check_stalled_schedules(context: CheckContext) -> Finding:
