@@ -12,6 +12,7 @@ from tests.fixtures.server import embedded_binaries
 CURRENT = """
 django_pgbroker pytest_pgbroker tests/compatibility tests/fixtures tests/maintenance/connections.py
 tests/worker/workers.py tests/celery_recording/conftest.py tests/database_configurations/project/__main__.py
+tests/management/commands.py
 """
 
 #: Private packages whose modules were in the parent package in a release, where its fixtures still import them.
@@ -25,8 +26,10 @@ admin/test_translation.py connection_trouble
 test_lazy_loading.py test_links.py test_logging_docs.py test_reference.py test_requirements.py test_startup.py
 """
 
-#: These name a private file, or look for a connection that only sends heartbeats or only listens.
+#: These name a private file or function, read our SQL, or look for a connection that only sends heartbeats or listens.
 INTERNAL_TESTS = """
+admin/test_action_pages.py::test_confirmation_page_makes_few_queries_and_no_unbounded_count
+typed_arguments/test_values.py::test_flat_arguments_have_the_same_text_on_both_paths
 known_bugs/test_unknown_handlers.py::test_package_never_evaluates_stored_text
 known_bugs/test_half_open_connections.py::test_heartbeat_reconnects_and_keeps_its_leases
 worker/test_cancel.py::test_cancel_reaches_handler_before_next_heartbeat

@@ -4,6 +4,8 @@ A listed test must fail. Don't list one for any other reason: repair the package
 """
 
 ROLE_TEST = "worker_processes/test_at_most_once.py::test_a_handlers_session_does_not_keep_jobs_from_starting"
+BAD_INPUT_TEST = "operations/test_enqueue_functions.py::test_the_public_function_refuses_bad_input"
+INVALID_TEST = "known_bugs/test_invalid_json_values.py::test_invalid_argument_is_rejected_with_its_path_before_sql"
 
 DIFFERENCES = {
     "0.4.0": {
@@ -49,7 +51,6 @@ DIFFERENCES = {
             "django_tasks_backend/test_running.py::test_run_jobs[3-FAILED-flaky-False]",
             "django_tasks_backend/test_running.py::test_run_jobs[3-FAILED-flaky-True]",
             "operations/test_enqueue.py::test_a_job_gets_the_defaults_of_the_settings",
-            "operations/test_enqueue_functions.py::test_the_public_function_stores_the_same_job_as_python[-options0]",
             "optional_parts/test_commands.py::test_retry_advice_is_only_for_tasks_that_use_our_retries[django]",
             "worker/test_default_retry.py::test_show_lists_its_delays",
             "worker/test_failures.py::test_show_lists_retry_delays_per_error_class",
@@ -100,6 +101,33 @@ DIFFERENCES = {
         "A long transaction slowed down other sessions, unless a setting was changed. That setting is removed.": [
             "enqueue_options/test_savepoints.py::test_a_refusal_stores_nothing_and_leaves_the_transaction_usable",
             "enqueue_options/test_savepoints.py::test_the_setting_decides_whether_plain_calls_use_savepoints",
+        ],
+        "Sets and dicts with other keys than strings were refused, or lost as a result.": [
+            *(f"{INVALID_TEST}[{case}]" for case in ("a number as key", "None as key", "True as key", "set")),
+            "known_bugs/test_unique_keys.py::test_one_bad_item_in_a_keyed_bulk_enqueue_stores_no_job_and_no_key",
+            "operations/test_schedules.py::test_invalid_definition_is_rejected_and_nothing_is_stored[options3-InvalidSchedule-arguments]",
+            "operations/test_signals.py::test_a_payload_is_strict_json_of_limited_size[payload0-InvalidPayload]",
+            "worker/test_atomic.py::test_unserializable_result_does_not_roll_back_writes",
+            "worker/test_retries.py::test_unstorable_result_completes_job_and_raises_on_read",
+        ],
+        "Values were limited to 64 KiB by default.": [
+            "celery_broker/test_tasks.py::test_a_retry_survives_the_rollback_that_it_causes[large]",
+            "http_api/test_jobs_api.py::test_bad_requests_get_json_errors_and_enqueue_nothing",
+            "operations/test_signals.py::test_a_payload_is_strict_json_of_limited_size[payload1-PayloadTooLarge]",
+            "outbox/test_outbox_publish.py::test_encoding_stops_at_the_size_limit",
+        ],
+        "A step or a cursor that wasn't small, plain JSON failed its job, so the work was repeated.": [
+            "testing/test_context.py::test_steps_follow_the_rules_of_a_worker",
+            "worker/test_steps.py::test_unstorable_value_fails_only_its_job_and_error_names_path",
+        ],
+        "pgbroker.enqueue() had its own defaults, which null now leaves to the job type.": [
+            f"{BAD_INPUT_TEST}['tests.add', max_attempts => null-22023-max_attempts]",
+        ],
+        "pgbroker.enqueue() stored a job without its sequence key, and only warned of it.": [
+            "operations/test_sql_enqueue_rules.py::test_a_key_that_python_could_write_differently_is_skipped",
+        ],
+        "A call with another value of a sensitive argument was dropped as a repeat.": [
+            "sensitive_arguments/test_sensitive_jobs.py::test_idempotency_digest_is_independent_of_the_value",
         ],
         "A move took queues that the project doesn't name.": [
             "celery_broker/test_moving.py::test_redis_queues_are_found_but_those_of_others_stay",
