@@ -36,7 +36,7 @@ def dump_record(value: Any) -> dict[str, Any]:
 def find_lost_attribute(value: Any, fields: Mapping[str, Any]) -> str | None:
     """Return an attribute that is no field, and that neither the constructor nor a cached property would restore."""
     kind = type(value)
-    names = [
+    names: list[str] = [
         name
         for name in getattr(value, "__dict__", ())
         if not (name in fields or name.startswith("__") or hasattr(getattr(kind, name, None), "__get__"))
