@@ -17,7 +17,6 @@ from django_pgbroker.store.sessions import TRANSFER_SECONDS, send_allow_transfer
 
 #: Return values up to this total length cross a slow network within the usual time limits.
 _UPLOAD_CHARACTERS = 200_000
-_MIN_BYTES_PER_SECOND = 80_000
 
 
 def needs_upload(results: Sequence[AttemptResult]) -> bool:
@@ -27,10 +26,9 @@ def needs_upload(results: Sequence[AttemptResult]) -> bool:
 def send_upload_results(gateway: Gateway, results: Sequence[AttemptResult]) -> None:
     """Send this first in a transaction, and later ``send_acknowledge_jobs()`` with the same results."""
     ordered = sorted(storable_results(gateway.connection, results), key=itemgetter(0))
-    text = array_of_texts(each.result for each in ordered)
     send_allow_transfer(gateway)
-    gateway.expect_upload(min(len(text.encode()) / _MIN_BYTES_PER_SECOND, TRANSFER_SECONDS))
-    gateway.send("upload_results", {"results": text})
+    gateway.expect_upload(TRANSFER_SECONDS)
+    gateway.send("upload_results", {"results": array_of_texts(each.result for each in ordered)})
 
 
 def send_acknowledge_jobs(

@@ -6,6 +6,27 @@
 ($1 + (coalesce(timeout_seconds, 3600) + %(lease_seconds)s::float8) * interval '1 second')
 
 
+-- name: postpone_starts
+-- purpose: move the start of claimed jobs, from which they become overdue
+-- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[]; seconds float8, lease_seconds float8
+-- returns:
+-- moves:
+-- locks:   job rows by id, skipping locked rows
+-- index:   job_pkey
+-- As in renew_leases, a job with a longer lease is not written. It records its own result.
+update pgbroker.job
+set started_at = least(started_at + %(seconds)s::float8 * interval '1 second', pgbroker.clock())
+where id = any (array(
+    select id
+    from pgbroker.job
+    where {{ is_claim_held }}
+      and started_at is not null
+      and lease_expires_at <= pgbroker.clock() + %(lease_seconds)s::float8 * interval '1 second'
+    order by id
+    for no key update skip locked
+));
+
+
 -- name: renew_leases
 -- purpose: renew a worker's leases, and record which jobs have started
 -- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[], begun boolean[]; lease_seconds float8

@@ -84,19 +84,20 @@ select
 -- locks:   none
 -- index:
 -- Only sessions of a role whose privileges the current role has are visible and can be terminated.
--- A slow network looks like a frozen client, so a worker that has only read so far gets more time.
+-- The server itself ends ours if they are idle, so this is only for pipelines. That spares the project's transactions,
+-- which inherit our name from a PgBouncer's server connection if they have none.
+-- A slow network looks like a frozen client, so a transaction that has only read so far gets more time.
 with frozen as materialized (
     select pid, application_name
     from pg_stat_activity
     where datname = current_database()
       and application_name ~ '^pgbroker (worker|listener|heartbeat|maintenance|scheduler|announcer)( |$)'
-      and xact_start is not null
+      and state = 'active'
       and wait_event_type = 'Client'
       and state_change < clock_timestamp() - %(seconds)s::float8 * interval '1 second'
       and pg_has_role(usesysid, 'usage')
       and (
-          not starts_with(application_name, 'pgbroker worker')
-          or state_change < clock_timestamp() - %(transfer_seconds)s::float8 * interval '1 second'
+          state_change < clock_timestamp() - %(transfer_seconds)s::float8 * interval '1 second'
           or pid in (select pid from pg_locks where locktype <> 'virtualxid' and mode <> 'AccessShareLock')
       )
     limit %(batch)s::bigint

@@ -308,6 +308,7 @@ class Worker:
 
     def _work_once(self, session: Session) -> None:
         self.health.record_iteration()
+        self._state.transfers.end()
         pause = self._state.pause
         deadlines = (
             self._run_groups.seconds_left,
@@ -396,7 +397,7 @@ class Worker:
             if (uploads := needs_upload(results)) or not results:  # Until then, nothing renews their leases.
                 self._dispatch_claims()
             if uploads:
-                self.health.record_iteration(TRANSFER_SECONDS)
+                self._begin_transfer()
             holders = self._state.in_flight.key_holders(results)
             session.expect_limited_jobs({claim.queue_id for claim in holders}, time.monotonic())
             if results or self._state.in_flight.has_recorded:
@@ -523,12 +524,17 @@ class Worker:
             while waiting:
                 found, claims = waiting.popleft()
                 if found.has_large_arguments:
-                    self.health.record_iteration(TRANSFER_SECONDS)
+                    self._begin_transfer()
                 claims = self._dispatcher.load_arguments(found, claims)
                 self._dispatcher.give(self._suspects.hold(found.poll.poller, claims), is_early=found.poll.is_early)
         finally:
             for _, claims in waiting:
                 self._state.in_flight.accept(map(release, claims))
+
+    def _begin_transfer(self) -> None:
+        """It lasts until the next one, or until the end of this iteration."""
+        self.health.record_iteration(TRANSFER_SECONDS)
+        self._state.transfers.begin()
 
     def _dispatch_small_claims(self) -> None:
         """Large arguments need a statement, which has to wait until the current poll cycle has ended."""

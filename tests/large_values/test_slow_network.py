@@ -2,12 +2,15 @@
 
 import time
 from contextlib import closing
+from datetime import timedelta
+from types import SimpleNamespace
 
 import psycopg
 import pytest
 from django.db import connection
+from django.utils import timezone
 
-from django_pgbroker import JobState
+from django_pgbroker import JobState, chain
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store import claim as store
@@ -15,8 +18,9 @@ from django_pgbroker.store import sessions
 from django_pgbroker.store.acknowledge import send_upload_results
 from django_pgbroker.testing import run_jobs
 from django_pgbroker.worker import connections as worker_connections
-from django_pgbroker.worker import cycle
+from django_pgbroker.worker import cycle, transfers
 from django_pgbroker.worker.fetching import fetcher
+from django_pgbroker.worker.handlers import parent_results
 from django_pgbroker.worker.health import LOOP_LIMIT_SECONDS
 from tests.fault_injection.proxy import Proxy
 from tests.fixtures.worker_logs import CONNECTION_ERRORS
@@ -141,3 +145,43 @@ def test_an_upload_leaves_nothing_behind_in_a_tests_transaction(db, declare):
             run_jobs()
             assert handle.result() == ("x" * size or None)
         assert cursor.execute("show statement_timeout").fetchone() == ("77s",)
+
+
+def test_a_slow_transfer_does_not_make_jobs_overdue(declare, start, gate, settings, monkeypatch):
+    def load(*arguments):
+        connection.cursor().execute("update pgbroker.job set started_at = now() - interval '1 hour'")
+        clock.now += 3_600
+        wait_until(lambda: not Job.objects.filter(started_at__lt=timezone.now() - timedelta(minutes=30)), "it moves")
+        moved.append(Job.objects.count())
+        connection.close()
+        return store.load_large_arguments(*arguments)
+
+    settings.PGBROKER = {"HEARTBEAT_SECONDS": 0.5}
+    clock, moved = SimpleNamespace(now=0.0, monotonic=lambda: clock.now), []
+    monkeypatch.setattr(transfers, "time", clock)
+    monkeypatch.setattr(fetcher, "load_large_arguments", load)
+    work = declare("tests.work")(lambda text: gate.wait())
+    work.enqueue("")
+    start()
+    gate.wait_until_arrived()
+    work.enqueue(make_random(100_000))
+    gate.wait_until_arrived()
+
+    assert moved == [2]
+
+
+def test_a_jobs_statement_timeout_does_not_apply_to_reading_results(declare, run_until_empty, monkeypatch):
+    def read_timeout():
+        return connection.cursor().execute("show statement_timeout").fetchone()[0]
+
+    seen, find = [], parent_results.find_parent_results
+    monkeypatch.setattr(
+        parent_results, "find_parent_results", lambda *a, **k: seen.append(read_timeout()) or find(*a, **k)
+    )
+    first = declare("tests.first")(lambda: 7)
+    second = declare("tests.second", statement_timeout=41)(lambda ctx: seen.extend([len(ctx.results), read_timeout()]))
+    chain(first.s(), second.s()).enqueue()
+
+    run_until_empty()
+
+    assert seen == ["0", 1, "41s"]

@@ -1,12 +1,13 @@
 """Test maintenance after an outage, on a standby, and when another process is frozen."""
 
 import threading
+from contextlib import closing
 from itertools import chain, repeat
 from types import SimpleNamespace
 
 import psycopg
 import pytest
-from django.db import DatabaseError, connection
+from django.db import DatabaseError, connection, transaction
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance import base
@@ -170,8 +171,7 @@ def test_scheduler_reconnects_when_its_connection_is_read_only(schedules, gatewa
     assert schedules.made(schedule) == [NOON]
 
 
-@pytest.mark.parametrize("ended_by", ["server", "maintenance"])
-def test_a_frozen_scheduler_loses_its_locks(schedules, gateway, monkeypatch, ended_by):
+def test_a_frozen_scheduler_loses_its_locks(schedules, monkeypatch):
     schedules.set_clock(NOON)
     schedule = schedules.add(cron="* * * * *")
     frozen, thawed = threading.Event(), threading.Event()
@@ -179,11 +179,10 @@ def test_a_frozen_scheduler_loses_its_locks(schedules, gateway, monkeypatch, end
 
     def find_and_freeze(caller, batch):
         found = find(caller, batch)
-        if ended_by == "server":
-            assert caller.connection.connection.execute(
-                "select current_setting('idle_in_transaction_session_timeout') = '15s',"
-                " set_config('idle_in_transaction_session_timeout', '1', true)"
-            ).fetchone()[0]
+        assert caller.connection.connection.execute(
+            "select current_setting('idle_in_transaction_session_timeout') = '15s',"
+            " set_config('idle_in_transaction_session_timeout', '1', true)"
+        ).fetchone()[0]
         frozen.set()
         thawed.wait(60)
         return found
@@ -202,11 +201,6 @@ def test_a_frozen_scheduler_loses_its_locks(schedules, gateway, monkeypatch, end
         thread.start()
         assert frozen.wait(60)
     try:
-        if ended_by == "maintenance":
-            assert scheduler.create_due_occurrences("default", 10) is None
-            with monkeypatch.context() as patch:
-                patch.setattr(sessions, "FROZEN_SECONDS", 0.0)
-                assert FrozenSessionTerminator().tick(gateway, 10).moved == 1
         wait_until(
             lambda: scheduler.create_due_occurrences("default", 10) and schedules.made(schedule), "it takes over"
         )
@@ -216,30 +210,38 @@ def test_a_frozen_scheduler_loses_its_locks(schedules, gateway, monkeypatch, end
     assert schedules.made(schedule) == [NOON]
 
 
-@pytest.mark.parametrize("role", ["worker a", "maintenance"])
-def test_a_worker_that_has_only_read_gets_time_for_a_slow_network(gateway, rows, monkeypatch, role):
+def leave_in_pipeline(session, rows, text):
+    session.pgconn.enter_pipeline_mode()
+    session.pgconn.send_query_params(text, [])
+    session.pgconn.send_flush_request()
+    session.pgconn.flush()
+    waiting = "select wait_event = 'ClientRead' and xact_start is not null from pg_stat_activity where pid = %s"
+    wait_until(lambda: rows.one(waiting, session.info.backend_pid), "it freezes in a pipeline")
+
+
+def test_a_transaction_that_has_only_read_gets_time_for_a_slow_network(gateway, rows, monkeypatch):
     monkeypatch.setattr(sessions, "FROZEN_SECONDS", 0.0)
-    with open_gateway("default", role).connection as reader:
-        reader.execute("begin; select from pgbroker.job_payload", prepare=False)
-        waiting = "select wait_event = 'ClientRead' from pg_stat_activity where pid = %s"
-        wait_until(lambda: rows.one(waiting, reader.info.backend_pid), "it waits for its client")
-        if role != "maintenance":
-            assert sessions.terminate_frozen_sessions(gateway, 10) == []
-            monkeypatch.setattr(sessions, "TRANSFER_SECONDS", 0.0)
-        assert sessions.terminate_frozen_sessions(gateway, 10) == [f"pgbroker {role}"]
-        reader.close()
+    with closing(open_gateway("default", "worker a").connection) as reader:
+        leave_in_pipeline(reader, rows, b"select from pgbroker.job_payload")
+        assert sessions.terminate_frozen_sessions(gateway, 10) == []
+        monkeypatch.setattr(sessions, "TRANSFER_SECONDS", 0.0)
+        assert FrozenSessionTerminator().tick(gateway, 10).moved == 1
+
+
+def test_a_paused_transaction_of_the_project_is_spared_if_it_inherits_our_name(gateway, monkeypatch):
+    """PgBouncer leaves a server connection's name as it is for a client that has none."""
+    monkeypatch.setattr(sessions, "FROZEN_SECONDS", 0.0)
+    monkeypatch.setattr(sessions, "TRANSFER_SECONDS", 0.0)
+    with transaction.atomic(), connection.cursor() as cursor:
+        cursor.execute("set local application_name = 'pgbroker maintenance a'; select pg_advisory_xact_lock(7)")
+        assert sessions.terminate_frozen_sessions(gateway, 10) == []
 
 
 def test_only_internal_sessions_idle_in_transaction_are_terminated(gateway, rows, monkeypatch):
     pipelined, idle, foreign = (open_gateway("default", role).connection for role in ("worker a", "worker b", "shop"))
     try:
         foreign.execute("begin")
-        pipelined.pgconn.enter_pipeline_mode()
-        pipelined.pgconn.send_query_params(b"select pg_advisory_xact_lock(7)", [])
-        pipelined.pgconn.send_flush_request()
-        pipelined.pgconn.flush()
-        waiting = "select wait_event = 'ClientRead' and xact_start is not null from pg_stat_activity where pid = %s"
-        wait_until(lambda: rows.one(waiting, pipelined.info.backend_pid), "it freezes in a pipeline")
+        leave_in_pipeline(pipelined, rows, b"select pg_advisory_xact_lock(7)")
         monkeypatch.setattr(sessions, "FROZEN_SECONDS", 3600.0)
         assert sessions.terminate_frozen_sessions(gateway, 10) == []
         monkeypatch.setattr(sessions, "FROZEN_SECONDS", 0.0)

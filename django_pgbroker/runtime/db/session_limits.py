@@ -5,7 +5,7 @@ connection's session, they are sent with each query instead.
 """
 
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -19,7 +19,7 @@ from django_pgbroker.runtime.db.django_connections import transaction_status
 from django_pgbroker.runtime.db.local_settings import add_source, reads_no_rows, send_local_settings
 from django_pgbroker.runtime.db.shared_sessions import is_shared
 from django_pgbroker.store.errors import find_sqlstate
-from django_pgbroker.store.gateway import autocommit
+from django_pgbroker.store.gateway import CallerGateway, autocommit
 
 #: The SQLSTATE for each exceeded limit: query_canceled and lock_not_available.
 _SQLSTATES = {"statement_timeout": "57014", "lock_timeout": "55P03"}
@@ -59,6 +59,18 @@ def without_statement_timeout(wrapper: BaseDatabaseWrapper) -> Iterator[None]:
             _set(wrapper, previous, is_local=True)
     finally:
         _limited.reset(token)
+
+
+@contextmanager
+def taking_time(gateway: CallerGateway) -> Iterator[None]:
+    """Like ``without_statement_timeout()``, in a transaction or savepoint of its own."""
+    with gateway.in_one_savepoint(), without_statement_timeout(gateway.connection):
+        yield
+
+
+def reading_values(gateway: CallerGateway) -> AbstractContextManager[None]:
+    """Lift a job type's limits for a read that may be large. A job without any needs no extra statements."""
+    return taking_time(gateway) if _limited.get() else nullcontext()
 
 
 def find_exceeded(limits: Mapping[str, float], error: BaseException) -> str | None:
