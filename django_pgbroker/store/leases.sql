@@ -9,7 +9,7 @@
 -- name: postpone_starts
 -- purpose: move the start of claimed jobs, from which they become overdue
 -- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[]; seconds float8, lease_seconds float8
--- returns:
+-- returns: nothing
 -- moves:
 -- locks:   job rows by id, skipping locked rows
 -- index:   job_pkey
