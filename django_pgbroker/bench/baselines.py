@@ -46,6 +46,7 @@ def drain_by_statements(gateway: Gateway, jobs: int) -> float:
             "delays": "{" + ",".join(["0"] * count) + "}",
             "run_microseconds": "{" + ",".join(["1"] * count) + "}",
             **dict.fromkeys(("results", "errors", "reasons"), "{" + ",".join(["NULL"] * count) + "}"),
+            "pieces": 0,
             "lapsed": False,
             "causes": "{}",
             "spared": "{}",

@@ -46,6 +46,7 @@ class Worker(models.Model):
     maintenance_group = models.BigIntegerField(null=True, blank=True)
     maintains_until = UTCDateTimeField(null=True, blank=True)
     wake_groups = IdentifierList(null=True, blank=True)
+    delayed_at = UTCDateTimeField(null=True, blank=True)
 
     objects = BrokerManager.from_queryset(WorkerQuerySet)()
 

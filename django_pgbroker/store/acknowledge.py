@@ -1,7 +1,7 @@
 """Record the results of attempts. Each write is guarded by the claim's fencing token."""
 
 import json
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from operator import itemgetter
 from typing import Any
 
@@ -13,22 +13,19 @@ from django_pgbroker.store.arrays import array_of_booleans, array_of_integers, a
 from django_pgbroker.store.encoding import storable_results
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.personal_data.holds import HOLD_LOCK
-from django_pgbroker.store.sessions import TRANSFER_SECONDS, send_allow_transfer
-
-#: Return values up to this total length cross a slow network within the usual time limits.
-_UPLOAD_CHARACTERS = 200_000
+from django_pgbroker.store.transfers import PIECE_CHARACTERS, upload_results
 
 
-def needs_upload(results: Sequence[AttemptResult]) -> bool:
-    return sum([len(each.result) for each in results if each.result]) > _UPLOAD_CHARACTERS
+def has_large_results(results: Sequence[AttemptResult]) -> bool:
+    return sum([len(each.result) for each in results if each.result]) > PIECE_CHARACTERS
 
 
-def send_upload_results(gateway: Gateway, results: Sequence[AttemptResult]) -> None:
-    """Send this first in a transaction, and later ``send_acknowledge_jobs()`` with the same results."""
+def upload_large_results(gateway: Gateway, results: Sequence[AttemptResult], on_piece: Callable[[], None]) -> int:
+    """Call this first in a transaction. Return the ``pieces`` for ``send_acknowledge_jobs()``, which can be 0."""
+    if not has_large_results(results):
+        return 0
     ordered = sorted(storable_results(gateway.connection, results), key=itemgetter(0))
-    send_allow_transfer(gateway)
-    gateway.expect_upload(TRANSFER_SECONDS)
-    gateway.send("upload_results", {"results": array_of_texts(each.result for each in ordered)})
+    return upload_results(gateway, array_of_texts(each.result for each in ordered), on_piece)
 
 
 def send_acknowledge_jobs(
@@ -37,7 +34,7 @@ def send_acknowledge_jobs(
     *,
     only_expired: bool = False,
     spared: Collection[int] = (),
-    is_uploaded: bool = False,
+    pieces: int = 0,
 ) -> psycopg.Cursor[Any]:
     """Send ``acknowledge_jobs`` without waiting. Read the result with ``read_ack_report()``."""
     results = storable_results(gateway.connection, results)
@@ -53,7 +50,8 @@ def send_acknowledge_jobs(
             "next_states": array_of_integers(next_states),
             "delays": array_of_numbers(delays if min(next_states) < JobState.COMPLETED else ()),
             "run_microseconds": array_of_integers(run_microseconds),
-            "results": None if is_uploaded else array_of_texts(_unless_null(return_values)),
+            "results": None if pieces else array_of_texts(_unless_null(return_values)),
+            "pieces": pieces,
             "errors": array_of_texts([error and _encode_error(error) for error in _unless_null(errors)]),
             "reasons": array_of_texts(_unless_null(reasons)),
             "causes": array_of_integers(causes if min(next_states) < JobState.COMPLETED or any(causes) else ()),

@@ -13,23 +13,13 @@ id not in (select unnest({{ passed('pgbroker.without_history', bigint[]) }}))
 and lease_token not in (select unnest({{ passed('pgbroker.skipped_tokens', bigint[]) }}))
 
 
--- name: upload_results
--- purpose: pass large results to acknowledge_jobs in advance, so that no lock is held while they cross the network
--- params:  results text (an array)
--- returns: one row
--- moves:
--- locks:   none
--- index:
-select set_config('pgbroker.results', %(results)s::text, true) is not null;
-
-
 -- name: acknowledge_jobs
 -- purpose: record the results of claimed jobs, guarded by their tokens: write the history and statistics, and archive
 --          or requeue each job
 -- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[], outcomes smallint[],
 --          next_states smallint[], delays float8[] (seconds), run_microseconds bigint[], results text[] (JSON,
 --          or null after upload_results), errors text[] (JSON: class, message, traceback, fingerprint),
---          reasons text[], causes smallint[];
+--          reasons text[], causes smallint[]; pieces bigint (of upload_results),
 --          lapsed boolean (only expired leases), spared bigint[] (lost jobs that keep their attempt and their place in the queue)
 -- returns: only the jobs that need attention: id and 'busy' (still claimed, but locked), 'stale' (the claim has ended),
 --          or 'cancelled' (instead of requeued)
@@ -156,7 +146,12 @@ archive as (
             deaths + (outcome = {{ outcome.lost }} and is_charged)::int as deaths,
             least(interruptions + (outcome = {{ outcome.interrupted }})::int, 32767) as interruptions,
             {{ archived_progress(next_state) }} as progress,
-            (coalesce(%(results)s::text[], (select current_setting('pgbroker.results')::text[])))[position]::jsonb as result,
+            (coalesce(%(results)s::text[], (
+                select array_to_string(
+                    array(select current_setting('pgbroker.results_' || number) from generate_series(1, %(pieces)s::bigint) as number),
+                    ''
+                )::text[]
+            )))[position]::jsonb as result,
             (error ->> 'fingerprint')::bigint as fingerprint,
             error ->> 'class' as error_class,
             error ->> 'message' as error_message,

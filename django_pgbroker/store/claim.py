@@ -1,18 +1,18 @@
 """Claim pending jobs. Each claim has a lease and a fencing token."""
 
-from collections.abc import Iterable, Mapping, Sequence
+import sys
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import psycopg
 
-from django_pgbroker.domain.batches import BATCH_BYTES
 from django_pgbroker.domain.limits.rules import DEFAULT_WEIGHT
 from django_pgbroker.domain.records import NOT_LOADED, ClaimedJob
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.limits.admission import send_admit_jobs
-from django_pgbroker.store.sessions import send_allow_transfer
+from django_pgbroker.store.transfers import download_arguments
 
 #: No lower bound: scan the claim index from its start.
 NO_LOWER_BOUND = float("-inf")
@@ -112,26 +112,15 @@ def read_claimed_jobs(*cursors: psycopg.Cursor[Any]) -> list[ClaimedJob]:
     return claims
 
 
-def load_large_arguments(gateway: Gateway, claims: Sequence[ClaimedJob], max_bytes: int) -> list[ClaimedJob]:
+def load_large_arguments(
+    gateway: Gateway, claims: Sequence[ClaimedJob], max_bytes: int, on_piece: Callable[[], None] = lambda: None
+) -> list[ClaimedJob]:
     """Return the first claims with their arguments, until those that were not loaded yet have reached ``max_bytes``.
 
-    This is a transaction of its own, with time for a slow network.
+    Call this in a transaction.
     """
-    cursor = None
-    if max_bytes > 0:
-        with gateway.pipelined_transaction():
-            send_allow_transfer(gateway)
-            cursor = _send_load_arguments(gateway, claims, max_bytes)
-    return _read_arguments(cursor, claims)
-
-
-def _send_load_arguments(gateway: Gateway, claims: Sequence[ClaimedJob], max_bytes: int) -> psycopg.Cursor[Any] | None:
     ids = [claim.id for claim in claims if claim.arguments == NOT_LOADED]
-    return gateway.send("load_large_arguments", {"ids": array_of_integers(ids), "bytes": max_bytes}) if ids else None
-
-
-def _read_arguments(cursor: psycopg.Cursor[Any] | None, claims: Sequence[ClaimedJob]) -> list[ClaimedJob]:
-    texts: dict[int, str | None] = dict(cursor.fetchall()) if cursor else {}
+    texts = download_arguments(gateway, ids, max_bytes, on_piece) if ids and max_bytes > 0 else {}
     loaded = []
     for claim in claims:
         if claim.arguments != NOT_LOADED:
@@ -144,11 +133,10 @@ def _read_arguments(cursor: psycopg.Cursor[Any] | None, claims: Sequence[Claimed
 
 
 def load_all_arguments(gateway: Gateway, claims: Sequence[ClaimedJob]) -> list[ClaimedJob]:
-    loaded: list[ClaimedJob] = []
-    while len(loaded) < len(claims):
-        rest = claims[len(loaded) :]
-        loaded += _read_arguments(_send_load_arguments(gateway, rest, BATCH_BYTES), rest)
-    return loaded
+    if all(claim.arguments != NOT_LOADED for claim in claims):
+        return list(claims)
+    with gateway.transaction():
+        return load_large_arguments(gateway, claims, sys.maxsize)
 
 
 def claim_jobs(

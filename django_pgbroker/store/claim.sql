@@ -335,32 +335,6 @@ with recursive {{ claim_gate }},
 {{ lease_candidates({{ first_tenant_orders(true) }}) }};
 
 
--- name: load_large_arguments
--- purpose: read the arguments of the first of some claimed jobs, up to the job that takes their size to a limit
--- params:  ids bigint[] (in order), bytes bigint
--- returns: the ID and the arguments of each of those jobs, which are null if its payload is gone
--- moves:
--- locks:   none
--- index:   job_payload_pkey
--- The recursion stops at the limit. A window function would decompress the arguments of all the jobs.
-with recursive taken (position, bytes) as (
-    select 0, 0::bigint
-    union all
-    select
-        position + 1,
-        bytes + coalesce(
-            (select {{ value_size(arguments) }} from pgbroker.job_payload where job_id = (%(ids)s::bigint[])[position + 1]), 0
-        )
-    from taken
-    where position < cardinality(%(ids)s::bigint[]) and bytes < %(bytes)s::bigint
-)
-select
-    (%(ids)s::bigint[])[position],
-    (select arguments from pgbroker.job_payload where job_id = (%(ids)s::bigint[])[position])::text
-from taken
-where position > 0;
-
-
 -- name: lease_again
 -- purpose: lease interrupted jobs again for run_jobs(deliver_twice=True), without admitting them against their limits
 -- params:  ids bigint[], lease_seconds float8, worker_id bigint

@@ -5,7 +5,6 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from contextvars import ContextVar
 from datetime import UTC, datetime
 from functools import cache
-from time import monotonic
 from typing import Any
 
 import psycopg
@@ -31,7 +30,7 @@ _SAVEPOINT = "pgbroker_guard"
 _READ_COMMITTED = "set local transaction_isolation = 'read committed'"
 _FAIL = "do $$ begin raise 'A django_pgbroker call failed halfway. Roll back the transaction.'; end $$"
 
-#: Statements that return many numbers, which are cheaper to send and to read in binary format.
+#: Statements that return many numbers or bytes, which are cheaper to send and to read in binary format.
 _BINARY_RESULTS = frozenset(
     {
         "claim_jobs",
@@ -42,6 +41,7 @@ _BINARY_RESULTS = frozenset(
         "admit_jobs",
         "claim_only_job",
         "claim_successors",
+        "fetch_arguments",
     }
 )
 
@@ -117,9 +117,6 @@ class Gateway:
         alias: The key of ``settings.DATABASES`` that the connection was created from.
     """
 
-    #: Whether the connection's settings are ours to change.
-    has_own_session = True
-
     def __init__(self, connection: psycopg.Connection[Row], alias: str = DEFAULT_DB_ALIAS) -> None:
         self.connection = connection
         self.alias = alias
@@ -132,11 +129,6 @@ class Gateway:
     def set_response_timeout(self, seconds: float) -> None:
         """Limit how long to wait for each response from the server, including a wait in progress."""
         self.connection.silence_seconds = seconds  # type: ignore[attr-defined]
-
-    def expect_upload(self, seconds: float) -> None:
-        """Let the current pipelined transaction go without a response for this long from now."""
-        if self.has_own_session:
-            self.connection.uploads_until = monotonic() + seconds  # type: ignore[attr-defined]
 
     def send(self, name: str, params: Params | None = None) -> psycopg.Cursor[Row]:
         """Run a statement and return its cursor. In a pipeline, the result arrives later."""
@@ -194,8 +186,6 @@ class Gateway:
             with suppress(psycopg.Error):
                 self.connection.rollback()
             raise
-        finally:
-            self.expect_upload(0)
 
     def _begin(self) -> None:
         self.connection.execute("begin")

@@ -29,18 +29,6 @@ _RENEWAL_STATUSES = RenewalReport._fields
 _SPREAD_SECONDS = 0.01
 
 
-def postpone_starts(gateway: Gateway, claims: Collection[ClaimedJob], seconds: float, lease_seconds: float) -> None:
-    """Keep jobs from becoming overdue for time that their worker has spent on a slow network."""
-    ordered = sorted(claims)
-    params = {
-        "ids": array_of_integers(claim.id for claim in ordered),
-        "tokens": array_of_integers(claim.lease_token for claim in ordered),
-        "seconds": seconds,
-        "lease_seconds": lease_seconds,
-    }
-    gateway.execute("postpone_starts", params)
-
-
 def renew_leases(
     gateway: Gateway, claims: Collection[ClaimedJob], started: Collection[int], lease_seconds: float
 ) -> RenewalReport:

@@ -6,27 +6,6 @@
 ($1 + (coalesce(timeout_seconds, 3600) + %(lease_seconds)s::float8) * interval '1 second')
 
 
--- name: postpone_starts
--- purpose: move the start of claimed jobs, from which they become overdue
--- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[]; seconds float8, lease_seconds float8
--- returns: nothing
--- moves:
--- locks:   job rows by id, skipping locked rows
--- index:   job_pkey
--- As in renew_leases, a job with a longer lease is not written. It records its own result.
-update pgbroker.job
-set started_at = least(started_at + %(seconds)s::float8 * interval '1 second', pgbroker.clock())
-where id = any (array(
-    select id
-    from pgbroker.job
-    where {{ is_claim_held }}
-      and started_at is not null
-      and lease_expires_at <= pgbroker.clock() + %(lease_seconds)s::float8 * interval '1 second'
-    order by id
-    for no key update skip locked
-));
-
-
 -- name: renew_leases
 -- purpose: renew a worker's leases, and record which jobs have started
 -- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[], begun boolean[]; lease_seconds float8
@@ -245,6 +224,7 @@ cross join lateral (
 -- moves:
 -- locks:   none
 -- index:   job_running
+-- The time counts from the worker's last delay if that is later, because the job may not have started before then.
 -- In Celery's worker, only Celery enforces the time limits of tasks.
 select id, lease_token, attempt, max_attempts, worker_id,
     (select name from pgbroker.queue where queue.id = job.queue_id),
@@ -257,6 +237,10 @@ select id, lease_token, attempt, max_attempts, worker_id,
 from pgbroker.job
 where state = {{ job.running }}
   and started_at < pgbroker.clock() - (timeout_seconds + %(margin)s::float8) * interval '1 second'
+  and (
+      (select delayed_at from pgbroker.worker where worker.id = job.worker_id)
+      >= pgbroker.clock() - (timeout_seconds + %(margin)s::float8) * interval '1 second'
+  ) is not true
   and (
       (select is_celery from pgbroker.worker where worker.id = job.worker_id)
       and (select headers ? 'pgbroker.celery' from pgbroker.job_payload where job_payload.job_id = job.id)

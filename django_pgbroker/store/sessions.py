@@ -3,12 +3,10 @@
 from typing import NamedTuple
 
 from django_pgbroker.store.gateway import CallerGateway, Gateway
+from django_pgbroker.store.statement import ON_PRIMARY
 
 #: A transaction whose client has been silent for this long is rolled back.
 FROZEN_SECONDS = 15.0
-
-#: A worker may take this long to send or receive a batch of large values. It locks no rows meanwhile.
-TRANSFER_SECONDS = 300.0
 
 
 class ConnectionLimit(NamedTuple):
@@ -30,12 +28,6 @@ def limit_scheduler_transaction(gateway: CallerGateway) -> None:
     gateway.execute("limit_scheduler_transaction", {"milliseconds": int(FROZEN_SECONDS * 1000)})
 
 
-def send_allow_transfer(gateway: Gateway) -> None:
-    """Give a pipelined transaction time for large values. Lost responses and lock waits keep their limits."""
-    if gateway.has_own_session:
-        gateway.send("allow_transfer", {"milliseconds": int(TRANSFER_SECONDS * 1000)})
-
-
 def has_scheduler_session(gateway: CallerGateway) -> bool:
     return bool(gateway.fetch("has_scheduler_session")[0][0])
 
@@ -44,6 +36,6 @@ def terminate_frozen_sessions(gateway: Gateway, batch: int) -> list[str]:
     """Terminate pgbroker sessions whose transactions wait for a silent client. Return their application names."""
     with gateway.transaction():
         gateway.execute("use_login_role")
-        params = {"batch": batch, "seconds": FROZEN_SECONDS, "transfer_seconds": TRANSFER_SECONDS}
+        params = {"batch": batch, "seconds": FROZEN_SECONDS, "prefix": ON_PRIMARY}
         terminated = gateway.fetch("terminate_frozen_sessions", params)
     return [name for (name,) in terminated]

@@ -63,43 +63,27 @@ select
     set_config('idle_in_transaction_session_timeout', (%(milliseconds)s::bigint)::text, true);
 
 
--- name: allow_transfer
--- purpose: lift the time limits of this transaction, which include the time that its values spend on the network
--- params:  milliseconds bigint
--- returns: one row
--- moves:
--- locks:   none
--- index:
--- transaction_timeout is new in PostgreSQL 17, and only zero changes it for a transaction that has begun.
-select
-    set_config('statement_timeout', (%(milliseconds)s::bigint)::text, true),
-    case when current_setting('transaction_timeout', true) is not null then set_config('transaction_timeout', '0', true) end;
-
-
 -- name: terminate_frozen_sessions
 -- purpose: terminate pgbroker sessions that have been waiting for their client inside a transaction
--- params:  batch bigint, seconds float8, transfer_seconds float8
+-- params:  batch bigint, seconds float8, prefix text (of named statements on internal connections)
 -- returns: application_name
 -- moves:
 -- locks:   none
 -- index:
 -- Only sessions of a role whose privileges the current role has are visible and can be terminated.
--- The server itself ends ours if they are idle, so this is only for pipelines. That spares the project's transactions,
--- which inherit our name from a PgBouncer's server connection if they have none.
--- A slow network looks like a frozen client, so a transaction that has only read so far gets more time.
+-- The server itself ends those that are idle.
+-- The name isn't enough, because PgBouncer passes a connection's name on to the next client that has none. That can't
+-- happen to the scheduler's, which lasts for one transaction on a Django connection.
 with frozen as materialized (
     select pid, application_name
     from pg_stat_activity
     where datname = current_database()
       and application_name ~ '^pgbroker (worker|listener|heartbeat|maintenance|scheduler|announcer)( |$)'
+      and (starts_with(query, %(prefix)s::text) or query = 'commit' or application_name = 'pgbroker scheduler')
       and state = 'active'
       and wait_event_type = 'Client'
       and state_change < clock_timestamp() - %(seconds)s::float8 * interval '1 second'
       and pg_has_role(usesysid, 'usage')
-      and (
-          state_change < clock_timestamp() - %(transfer_seconds)s::float8 * interval '1 second'
-          or pid in (select pid from pg_locks where locktype <> 'virtualxid' and mode <> 'AccessShareLock')
-      )
     limit %(batch)s::bigint
 )
 select application_name from frozen where pg_terminate_backend(pid);

@@ -80,6 +80,7 @@ def record_heartbeat(
     registration: str | None = None,
     claim_p99_seconds: float | None = None,
     full_executors: Iterable[str] = (),
+    seconds_since_delay: float | None = None,
 ) -> ControlCommands | None:
     """Record a heartbeat and return the worker's control commands, or ``None`` if its row is missing or locked.
 
@@ -88,9 +89,11 @@ def record_heartbeat(
         registration: The value that was passed to ``register_worker()``.
         claim_p99_seconds: The 99th percentile of recent claim durations, if there were enough claims.
         full_executors: The executors that have no free slot, and the rest of ``LiveWorker.notes``.
+        seconds_since_delay: The time since a slow transfer last delayed the worker's jobs.
     """
     params = {
         "worker_id": worker_id,
+        "seconds_since_delay": seconds_since_delay,
         "claim_p99_seconds": claim_p99_seconds,
         "full_executors": array_of_texts(full_executors),
         "running_count": running_count,

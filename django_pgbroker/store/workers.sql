@@ -41,7 +41,7 @@ where id = (select id from pgbroker.worker where id = %(worker_id)s::bigint for 
 -- purpose: record a worker's heartbeat, and read its control commands and the current suspensions
 -- params:  worker_id bigint, registration text, running_count int, concurrency int, wall_clock float8 (the worker's own
 --          epoch time, to show its skew), is_draining bool (the time of the first true is kept), claim_p99_seconds
---          float8, full_executors text[]
+--          float8, full_executors text[], seconds_since_delay float8 (or null)
 -- returns: whether to drain, whether to stop, the epoch time, the requested concurrency (null: as at startup), the
 --          paused queues as a JSON array, the tokens of requested stacks (or null), and a JSON object of arrays: the IDs
 --          of suspended types and queues and of probes, and the latest thousand quarantined and muted fingerprints; no
@@ -63,6 +63,7 @@ set heartbeat_at = pgbroker.clock(),
     stopped_at = null,
     stop_reason = null,
     full_executors = to_jsonb(%(full_executors)s::text[]),
+    delayed_at = pgbroker.clock() - %(seconds_since_delay)s::float8 * interval '1 second',
     stack_tokens = null
 where id = (select id from locked)
   and {{ is_registered }}

@@ -45,8 +45,6 @@ def require_test_databases(helper: str, *only: str) -> tuple[str, ...]:
 class SharedGateway(Gateway):
     """A worker's gateway on this thread's Django connection. In a ``TestCase``, its transactions are savepoints."""
 
-    has_own_session = False
-
     def __init__(self, alias: str) -> None:
         self.alias = alias
 

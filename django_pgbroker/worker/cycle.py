@@ -13,13 +13,12 @@ from django_pgbroker.domain.progress import ProgressReport
 from django_pgbroker.domain.records import NOT_LOADED, AckReport, AttemptResult, ClaimedJob, PollStatus, Promotion
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.acknowledge import (
-    needs_upload,
     read_ack_report,
     read_acknowledged,
     send_acknowledge_jobs,
     send_acknowledge_successes,
     send_lock_outcomes,
-    send_upload_results,
+    upload_large_results,
 )
 from django_pgbroker.store.atomic_jobs import send_count_completed_jobs
 from django_pgbroker.store.claim import (
@@ -261,9 +260,8 @@ def _send_outcomes(
 ) -> tuple[list[psycopg.Cursor[Any]], psycopg.Cursor[Any] | None, bool]:
     """Return the cursors of the acknowledgements and of the progress, and whether there are tokens to return."""
     gateway, omitting = session.gateway, session.directory.omitting_successes
-    if uploads := needs_upload(results):
-        send_upload_results(gateway, results)
-    successes, others = _split_successes(results) if is_optimistic and not uploads else ((), results)
+    pieces = upload_large_results(gateway, results, session.transfers.record_upload)
+    successes, others = _split_successes(results) if is_optimistic and not pieces else ((), results)
     timeouts, unstarted = list_retried_timeouts(others), list_refundable(others)
     if results and (omitting or reports or timeouts or unstarted):
         send_lock_outcomes(gateway, results, omitting)
@@ -274,7 +272,7 @@ def _send_outcomes(
         send_list_unused_tokens(gateway, unstarted)
     acknowledged = [send_acknowledge_successes(gateway, successes)] if successes else []
     if others:
-        acknowledged.append(send_acknowledge_jobs(gateway, others, is_uploaded=uploads))
+        acknowledged.append(send_acknowledge_jobs(gateway, others, pieces=pieces))
     return acknowledged, progressed, bool(unstarted)
 
 

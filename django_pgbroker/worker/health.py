@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, Protocol
 
 from django_pgbroker.worker.leases import LeaseKeeper
 
-#: A main loop that has not iterated for this long is stuck. Only a transfer of large values takes longer.
+#: A main loop that has not iterated for this long is stuck. All of its waits are shorter.
 LOOP_LIMIT_SECONDS = 60.0
 
 #: Silent clients are disconnected after this long.
@@ -61,20 +61,12 @@ class HealthState:
     _running_ids: Callable[[], set[int]] = set
     iterated_at: float = field(default_factory=time.monotonic)
     _cycle_at: float | None = None
-    _extra_seconds: float = 0.0
 
     def attach(self, worker_id: int, keeper: LeaseKeeper, running_ids: Callable[[], set[int]]) -> None:
         self._keeper, self._running_ids, self.worker_id = keeper, running_ids, worker_id
 
-    def record_iteration(self, extra_seconds: float = 0.0) -> None:
-        """The next one may take ``extra_seconds`` longer than usual."""
+    def record_iteration(self) -> None:
         self.iterated_at = time.monotonic()
-        self._extra_seconds = extra_seconds
-
-    @property
-    def allowed_seconds(self) -> float:
-        """How long the current iteration may take. Read this before ``iterated_at``, which changes first."""
-        return self.loop_limit_seconds + self._extra_seconds
 
     def record_cycle(self) -> None:
         self._cycle_at = time.monotonic()
@@ -84,8 +76,8 @@ class HealthState:
         # A restart would lose these results, and would not bring the database back.
         if self.is_database_down() and self.has_unsaved_results():
             return None
-        allowed, silence = self.allowed_seconds, time.monotonic() - self.iterated_at
-        if silence > allowed:
+        silence = time.monotonic() - self.iterated_at
+        if silence > self.loop_limit_seconds:
             return f"the main loop has been stalled for {silence:.0f}s"
         if self._keeper and self._keeper.is_renewal_overdue and self._running_ids():
             return "the leases of running jobs cannot be renewed"

@@ -12,7 +12,7 @@ from django_pgbroker.domain.records import ControlCommands
 from django_pgbroker.runtime.clocks import AwakeClock, BackoffTimer
 from django_pgbroker.runtime.db.connections import is_out_of_connections
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.leases import postpone_starts, renew_leases
+from django_pgbroker.store.leases import renew_leases
 from django_pgbroker.store.workers import record_heartbeat
 from django_pgbroker.worker.handlers.debugger import keep_running
 from django_pgbroker.worker.session import Session
@@ -73,7 +73,6 @@ class LeaseKeeper:
         self._wakeup = threading.Event()
         self._failures = 0
         self._renewed_at = time.monotonic()
-        self._postponed_seconds = 0.0
         self._tried_since: float | None = None
         self._refused_since: float | None = None
         self._outage_at = -math.inf
@@ -196,6 +195,7 @@ class LeaseKeeper:
                 registration=self._session.registration,
                 claim_p99_seconds=self._state.claim_stats.recent_p99(time.monotonic()),
                 full_executors=owner.full_executors(),
+                seconds_since_delay=self._session.transfers.seconds_since_delay,
             )
             is_replaced = commands is None and not (is_draining or self._session.ensure_registered(gateway))
         self._on_heartbeat(running, is_draining)
@@ -211,10 +211,6 @@ class LeaseKeeper:
 
     def _renew(self, gateway: Gateway, owner: LeaseOwner) -> None:
         claims = self._state.heartbeats.leave_out_stalled(self._state.in_flight.claims)
-        held_up_seconds = self._state.transfers.total_seconds
-        if claims and held_up_seconds > self._postponed_seconds:
-            postpone_starts(gateway, claims, held_up_seconds - self._postponed_seconds, self._lease_seconds)
-        self._postponed_seconds = held_up_seconds
         if not claims:
             return
         once = self._session.directory.at_most_once_type_ids  # Only their slots know whether these have started.

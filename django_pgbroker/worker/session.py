@@ -47,6 +47,7 @@ from django_pgbroker.worker.fetching.schedule import Share
 from django_pgbroker.worker.fetching.throttle import Throttle
 from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.options import WorkerOptions
+from django_pgbroker.worker.transfers import Transfers
 
 _EXIT_TIMEOUT_SECONDS = 3.0
 
@@ -71,6 +72,7 @@ class Session:
     #: Queues to serve once they exist, because their tasks used to be in the default queue.
     implied_queues: frozenset[str] = frozenset()
     opened: InitVar[WorkerConnections | None] = None
+    transfers: Transfers = field(default_factory=Transfers)
 
     def __post_init__(self, opened: WorkerConnections | None) -> None:
         self.connections = opened or WorkerConnections(self.options)

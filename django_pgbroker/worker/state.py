@@ -17,7 +17,6 @@ from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, S
 from django_pgbroker.worker.handlers.logins import ClaimPause
 from django_pgbroker.worker.handlers.progress import ProgressBuffer
 from django_pgbroker.worker.logs import LogBuffer
-from django_pgbroker.worker.transfers import TransferClock
 
 #: The maximum number of outcomes that one poll cycle acknowledges.
 CYCLE_LIMIT = 2000
@@ -89,7 +88,6 @@ class WorkerState:
     progress: ProgressBuffer = field(default_factory=ProgressBuffer)
     breakers: BreakerState = field(default_factory=BreakerState)
     claim_stats: ClaimStats = field(default_factory=ClaimStats)
-    transfers: TransferClock = field(default_factory=TransferClock)
 
     @cached_property
     def logs(self) -> LogBuffer:

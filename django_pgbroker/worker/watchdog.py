@@ -69,11 +69,11 @@ class Watchdog(threading.Thread):
         return None
 
     def _is_loop_stuck(self) -> bool:
-        allowed, now = self._health.allowed_seconds, self._keeper.awake_clock()
+        now = self._keeper.awake_clock()
         if self._health.iterated_at != self._iteration[0] or self._is_loop_ignored:
             self._iteration = (self._health.iterated_at, now)
             return False
-        return now - self._iteration[1] > allowed
+        return now - self._iteration[1] > self._health.loop_limit_seconds
 
     def _list_running(self) -> list[ClaimedJob]:
         return [each.claim for each in self._pools.running() if not each.outlasts_lease]

@@ -2,7 +2,6 @@
 
 import threading
 import time
-from collections import deque
 from collections.abc import Callable, Container, Iterable, Sequence
 from contextlib import suppress
 
@@ -10,7 +9,6 @@ import django.db
 import psycopg
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.attempt_results import release
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.runtime.db.connections import is_out_of_connections
@@ -20,9 +18,8 @@ from django_pgbroker.runtime.db.notifier import notify_workers
 from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
 from django_pgbroker.runtime.signal_sender import SignalCall, flush_signals, send_later
 from django_pgbroker.runtime.stopping import Stopping
-from django_pgbroker.store.acknowledge import needs_upload
+from django_pgbroker.store.acknowledge import has_large_results
 from django_pgbroker.store.errors import is_read_only
-from django_pgbroker.store.sessions import TRANSFER_SECONDS
 from django_pgbroker.worker.breakers import BreakerReporter
 from django_pgbroker.worker.claims import release_waiting
 from django_pgbroker.worker.connections import WorkerConnections
@@ -51,6 +48,7 @@ from django_pgbroker.worker.stacks import StackRecorder
 from django_pgbroker.worker.state import CYCLE_LIMIT, Wake, WorkerState
 from django_pgbroker.worker.suspects import Suspects
 from django_pgbroker.worker.timeouts import TimeoutMonitor
+from django_pgbroker.worker.transfers import Transfers
 from django_pgbroker.worker.waking.coordinator import Coordinator
 from django_pgbroker.worker.watchdog import Watchdog
 
@@ -179,7 +177,8 @@ class Worker:
     def _start(self, session: Session) -> None:
         """Create the components that need a session, and start their threads and child processes."""
         settings, state = self.options.settings, self._state
-        self.session, self._directory = session, session.directory
+        self.session = session
+        session.transfers = Transfers(self.stopping, self.health.record_iteration)
         state.attach(session.directory)
         self._keeper = keeper = LeaseKeeper(session, state, self._after_heartbeat)
         link = WorkerLink(session, state, keeper)
@@ -308,7 +307,6 @@ class Worker:
 
     def _work_once(self, session: Session) -> None:
         self.health.record_iteration()
-        self._state.transfers.end()
         pause = self._state.pause
         deadlines = (
             self._run_groups.seconds_left,
@@ -320,6 +318,7 @@ class Worker:
             results, wakes = self._pacer.wait(
                 has_claims=bool(self._found), may_claim=self._may_claim(), deadlines=deadlines
             )
+        session.transfers.start_cycle()
         self._state.in_flight.check_withheld()
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         self._controller.apply_commands()
@@ -394,10 +393,8 @@ class Worker:
         reports = self._state.progress.take(results)
         recorded: list[tuple[AttemptResult, ClaimedJob]] = []
         try:
-            if (uploads := needs_upload(results)) or not results:  # Until then, nothing renews their leases.
+            if not results or (self._found and has_large_results(results)):  # Until then, nothing renews their leases.
                 self._dispatch_claims()
-            if uploads:
-                self._begin_transfer()
             holders = self._state.in_flight.key_holders(results)
             session.expect_limited_jobs({claim.queue_id for claim in holders}, time.monotonic())
             if results or self._state.in_flight.has_recorded:
@@ -514,27 +511,9 @@ class Worker:
 
     def _dispatch_claims(self) -> None:
         """Track the jobs of the last poll cycle as in flight, and give them to their pools."""
-        now = time.monotonic()
-        waiting, self._found = deque((each, self._directory.apply_timeouts(each.claims)) for each in self._found), []
-        for found, claims in waiting:  # All come first, because their leases must be renewed while arguments load.
-            found.update_poller(now)
-            self.claim_stats.add(found.poll.poller.name, found.claims, now)
-            self._state.in_flight.add(claims)
-        try:
-            while waiting:
-                found, claims = waiting.popleft()
-                if found.has_large_arguments:
-                    self._begin_transfer()
-                claims = self._dispatcher.load_arguments(found, claims)
-                self._dispatcher.give(self._suspects.hold(found.poll.poller, claims), is_early=found.poll.is_early)
-        finally:
-            for _, claims in waiting:
-                self._state.in_flight.accept(map(release, claims))
-
-    def _begin_transfer(self) -> None:
-        """It lasts until the next one, or until the end of this iteration."""
-        self.health.record_iteration(TRANSFER_SECONDS)
-        self._state.transfers.begin()
+        waiting, self._found = self._found, []
+        if waiting:
+            self._dispatcher.dispatch(waiting, self.claim_stats, self._suspects.hold)
 
     def _dispatch_small_claims(self) -> None:
         """Large arguments need a statement, which has to wait until the current poll cycle has ended."""
@@ -590,6 +569,7 @@ class Worker:
 
     def _recover(self, session: Session, error: Exception) -> None:
         self._found = []  # recover_commit() releases these claims.
+        self._dispatcher.stop_prefetching()
         self._keeper.record_outage()
         self._wait_for_database(error)
         self._wake(session, Wake())  # Notifications were discarded during the wait.

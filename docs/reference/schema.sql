@@ -33,7 +33,7 @@ CREATE FUNCTION pgbroker.clock()
  STABLE PARALLEL SAFE
 AS $function$ select statement_timestamp() $function$;
 REVOKE ALL ON FUNCTION pgbroker.clock() FROM PUBLIC;
-COMMENT ON FUNCTION pgbroker.clock() IS 'django_pgbroker migration 39';
+COMMENT ON FUNCTION pgbroker.clock() IS 'django_pgbroker migration 40';
 
 -- One row for each unfinished job, with its state and lease. This is the most frequently written table.
 CREATE TABLE pgbroker.job (
@@ -233,6 +233,7 @@ CREATE TABLE pgbroker.worker (
     maintenance_group bigint,
     maintains_until timestamp with time zone,
     wake_groups bigint[],
+    delayed_at timestamp with time zone,
     CONSTRAINT worker_pkey PRIMARY KEY (id),
     CONSTRAINT worker_ordered_concurrency_check CHECK (ordered_concurrency >= 1 AND ordered_concurrency <= 10000)
 ) WITH (fillfactor=50);

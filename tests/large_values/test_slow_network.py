@@ -1,24 +1,23 @@
 """Large values reach a worker and return, even if that takes longer than a poll cycle may."""
 
-import time
+import json
 from contextlib import closing
-from datetime import timedelta
-from types import SimpleNamespace
 
 import psycopg
 import pytest
 from django.db import connection
-from django.utils import timezone
 
 from django_pgbroker import JobState, chain
-from django_pgbroker.models import ArchivedJob, Execution, Job
+from django_pgbroker.models import ArchivedJob, Execution, Job, Worker
 from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store import claim as store
 from django_pgbroker.store import sessions
-from django_pgbroker.store.acknowledge import send_upload_results
+from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.leases import find_overdue_jobs
+from django_pgbroker.store.transfers import PIECE_BYTES
 from django_pgbroker.testing import run_jobs
 from django_pgbroker.worker import connections as worker_connections
-from django_pgbroker.worker import cycle, transfers
+from django_pgbroker.worker import transfers
 from django_pgbroker.worker.fetching import fetcher
 from django_pgbroker.worker.handlers import parent_results
 from django_pgbroker.worker.health import LOOP_LIMIT_SECONDS
@@ -63,34 +62,31 @@ def echo_through_slow_network(declare, slow_down, start, gateway, *, size, bytes
     assert ArchivedJob.objects.filter(state=JobState.COMPLETED, attempt=1).count() == 2
 
 
-@pytest.mark.slow
-@pytest.mark.expects_errors(*CONNECTION_ERRORS)  # On a busy machine, any statement can exceed these limits.
-def test_a_transfer_can_exceed_the_limits_of_a_poll_cycle(declare, slow_down, start, gateway, monkeypatch):
+@pytest.fixture
+def short_limits(monkeypatch):
     def open_with_short_limits(alias, role, **_):
-        opened = open_gateway(alias, role, statement_timeout="1s", transaction_timeout="2s")
-        opened.set_response_timeout(5)
-        return opened
+        return open_gateway(alias, role, statement_timeout="1s", transaction_timeout="2s")
 
     monkeypatch.setattr(worker_connections, "open_gateway", open_with_short_limits)
     monkeypatch.setattr(sessions, "FROZEN_SECONDS", 2.0)
-    echo_through_slow_network(declare, slow_down, start, gateway, size=12_000_000, bytes_per_second=3_000_000)
 
 
-def test_the_response_to_an_upload_can_take_longer(declare, start, monkeypatch):
-    def upload_slowly(gateway, results):
-        send_upload_results(gateway, results)
-        gateway.set_response_timeout(0)
-        gateway.connection.execute("select pg_sleep(0.5)").fetchall()
-        gateway.set_response_timeout(60)
+@pytest.mark.slow
+@pytest.mark.usefixtures("short_limits")
+@pytest.mark.expects_errors(*CONNECTION_ERRORS)
+def test_jobs_still_run_if_a_prefetch_is_too_large_for_the_network(declare, slow_down, start, rows):
+    declare("tests.work")(lambda text: None).enqueue_many([{"text": make_random(8_000)}] * 400)
+    slow_down(400_000)
+    start(concurrency=20)
 
-    monkeypatch.setattr(cycle, "send_upload_results", upload_slowly)
-    handle = declare("tests.work")(lambda: "x" * 5_000_000).enqueue()
+    wait_until(lambda: rows.one("select count(*) from pgbroker.archived_job") >= 40, "a second batch finishes")
 
-    running = start(until_empty=True)
-    running.join()
 
-    assert len(handle.result()) == 5_000_000
-    assert running.worker.session.gateway.connection.uploads_until <= time.monotonic()
+@pytest.mark.slow
+@pytest.mark.usefixtures("short_limits")
+@pytest.mark.expects_errors(*CONNECTION_ERRORS)  # On a busy machine, any statement can exceed these limits.
+def test_a_transfer_can_exceed_the_limits_of_a_poll_cycle(declare, slow_down, start, gateway):
+    echo_through_slow_network(declare, slow_down, start, gateway, size=8_000_000, bytes_per_second=2_500_000)
 
 
 @pytest.mark.drill
@@ -105,8 +101,7 @@ def test_all_claims_of_a_cycle_are_renewed_while_arguments_load(declare, start, 
 
     def load(*arguments):
         wait_until(lambda: workers, "the test has the worker")
-        worker = workers[0].worker
-        tracked.append((len(worker._state.in_flight.claims), worker.health.allowed_seconds))
+        tracked.append(len(workers[0].worker._state.in_flight.claims))
         return store.load_large_arguments(*arguments)
 
     monkeypatch.setattr(fetcher, "load_large_arguments", load)
@@ -117,7 +112,7 @@ def test_all_claims_of_a_cycle_are_renewed_while_arguments_load(declare, start, 
     workers.append(start("first,second", until_empty=True))
     workers[0].join()
 
-    assert tracked[0] == (2, LOOP_LIMIT_SECONDS + sessions.TRANSFER_SECONDS)
+    assert tracked[0] == 2
 
 
 @pytest.mark.expects_errors(*CONNECTION_ERRORS)
@@ -136,38 +131,97 @@ def test_a_failed_load_releases_the_claims_of_all_queues(declare, run_until_empt
     assert ArchivedJob.objects.filter(state=JobState.COMPLETED, attempt=1).count() == Execution.objects.count() == 2
 
 
-def test_an_upload_leaves_nothing_behind_in_a_tests_transaction(db, declare):
-    repeat = declare("tests.work")(lambda size: "x" * size or None)
+def test_a_transfer_leaves_nothing_behind_in_a_tests_transaction(db, declare):
+    echo = declare("tests.work")(lambda text: text or None)
     with closing(connection.cursor()) as cursor:
         cursor.execute("set local statement_timeout = '77s'")
-        for size in (1_000_000, 0):
-            handle = repeat.enqueue(size)
+        for size in (1_000_000, 300_000, 0):
+            handle = echo.enqueue("x" * size)
             run_jobs()
             assert handle.result() == ("x" * size or None)
         assert cursor.execute("show statement_timeout").fetchone() == ("77s",)
 
 
-def test_a_slow_transfer_does_not_make_jobs_overdue(declare, start, gate, settings, monkeypatch):
-    def load(*arguments):
-        connection.cursor().execute("update pgbroker.job set started_at = now() - interval '1 hour'")
-        clock.now += 3_600
-        wait_until(lambda: not Job.objects.filter(started_at__lt=timezone.now() - timedelta(minutes=30)), "it moves")
-        moved.append(Job.objects.count())
-        connection.close()
-        return store.load_large_arguments(*arguments)
+@pytest.fixture
+def slow_pieces(monkeypatch):
+    """Every transfer counts as slow."""
+    monkeypatch.setattr(transfers, "_SLOW_SECONDS", 0.0)
 
+
+@pytest.mark.parametrize("size", [16_384, PIECE_BYTES, 2 * PIECE_BYTES])
+@pytest.mark.parametrize("character", ["x", "\\", "é", "\N{SNAKE}"])
+def test_values_that_end_near_the_end_of_a_piece_arrive_whole(declare, run_until_empty, size, character):
+    count = (size - len('{"text": ""}')) // len(json.dumps(character, ensure_ascii=False).encode()[1:-1])
+    echo, texts = declare("tests.echo")(lambda text: text), [character * (count + more) for more in (-1, 0, 1)]
+    handles = [echo.enqueue(text) for text in texts]
+
+    run_until_empty(concurrency=1)
+
+    assert [each.result() == text for each, text in zip(handles, texts, strict=True)] == [True] * 3
+
+
+@pytest.mark.parametrize("name", ["fetch_arguments", "upload_results"])
+def test_between_pieces_the_worker_is_alive_and_locks_no_row(declare, start, rows, monkeypatch, name):
+    def observe(gateway, sent, params=None):
+        found = fetch(gateway, sent, params)
+        if sent == name:
+            wait_until(lambda: workers, "the test has the worker")
+            xid = rows.one("select backend_xid from pg_stat_activity where pid = %s", gateway.process_id)
+            seen.append((workers[0].worker.health.iterated_at, xid))
+        return found
+
+    fetch, seen, workers = Gateway.fetch, [], []
+    monkeypatch.setattr(Gateway, "fetch", observe)
+    declare("tests.echo", keep="failures")(lambda text: text).enqueue("x" * 3 * PIECE_BYTES)
+
+    workers.append(start(until_empty=True))
+    workers[0].join()
+
+    times, xids = zip(*seen, strict=True)
+    assert len(set(times)) == len(seen) > 3
+    assert set(xids) == {None}
+
+
+@pytest.mark.usefixtures("slow_pieces")
+def test_a_job_is_overdue_only_long_after_its_workers_last_slow_transfer(declare, start, gate, gateway, settings):
     settings.PGBROKER = {"HEARTBEAT_SECONDS": 0.5}
-    clock, moved = SimpleNamespace(now=0.0, monotonic=lambda: clock.now), []
-    monkeypatch.setattr(transfers, "time", clock)
-    monkeypatch.setattr(fetcher, "load_large_arguments", load)
-    work = declare("tests.work")(lambda text: gate.wait())
-    work.enqueue("")
-    start()
+    declare("tests.work", timeout=600)(lambda text: gate.wait()).enqueue(make_random(100_000))
+    worker = start().worker
     gate.wait_until_arrived()
-    work.enqueue(make_random(100_000))
-    gate.wait_until_arrived()
+    wait_until(lambda: Worker.objects.get().delayed_at, "a heartbeat reports the delay")
+    gateway.connection.execute("update pgbroker.job set started_at = now() - interval '1 hour'")
 
-    assert moved == [2]
+    assert find_overdue_jobs(gateway, 10, 40) == []
+    worker.session.transfers._delayed_at -= 3_000
+    wait_until(lambda: find_overdue_jobs(gateway, 10, 40), "it is overdue")
+
+
+@pytest.mark.usefixtures("slow_pieces")
+@pytest.mark.expects_errors(*CONNECTION_ERRORS, "job.left_behind")
+@pytest.mark.parametrize(
+    ("name", "request_name", "state", "calls"),
+    [
+        ("fetch_arguments", "request_drain", JobState.PENDING, 0),
+        ("upload_results", "request_drain", JobState.COMPLETED, 1),
+        ("upload_results", "request_abort", JobState.RUNNING, 1),
+    ],
+)
+def test_a_signal_during_a_slow_transfer(declare, start, monkeypatch, *, name, request_name, state, calls):
+    def signal(gateway, sent, params=None):
+        if sent == name:
+            wait_until(lambda: workers, "the test has the worker")
+            getattr(workers[0].worker.stopping, request_name)()
+        return fetch(gateway, sent, params)
+
+    fetch, called, workers = Gateway.fetch, [], []
+    monkeypatch.setattr(Gateway, "fetch", signal)
+    handle = declare("tests.echo")(lambda text: called.append(1) or text).enqueue("x" * 3 * PIECE_BYTES)
+
+    workers.append(start())
+    workers[0].join()
+
+    found = Job.objects.filter(id=handle.id).first() or ArchivedJob.objects.get()
+    assert (found.state, found.attempt, len(called)) == (state, calls, calls)
 
 
 def test_a_jobs_statement_timeout_does_not_apply_to_reading_results(declare, run_until_empty, monkeypatch):

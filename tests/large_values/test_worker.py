@@ -38,8 +38,8 @@ def grown_batch(monkeypatch):
 
 @pytest.fixture
 def peaks(monkeypatch):
-    """The most bytes of arguments and of results that the worker held at a poll cycle, and that a statement sent."""
-    peaks, begin_cycle, send = Counter(), InFlightJobs.begin_cycle, Gateway.send
+    """The most bytes of arguments and of results that the worker held at a poll cycle, and that a cycle sent."""
+    peaks, pieces, begin_cycle, send = Counter(), [], InFlightJobs.begin_cycle, Gateway.send
 
     def measure_cycle(in_flight, limit):
         held = {
@@ -50,7 +50,13 @@ def peaks(monkeypatch):
         return begin_cycle(in_flight, limit)
 
     def measure_statement(gateway, name, params=None):
-        peaks["sent"] = max(peaks["sent"], len((params or {}).get("results") or ""))
+        if name == "acknowledge_jobs":
+            peaks["sent"] = max(peaks["sent"], len(params["results"] or "") + sum(pieces))
+            pieces.clear()
+        elif name == "upload_results":
+            pieces.append(len(params["piece"]))
+        elif name == "acknowledge_successes":
+            peaks["sent"] = max(peaks["sent"], len(params["results"]))
         return send(gateway, name, params)
 
     monkeypatch.setattr(InFlightJobs, "begin_cycle", measure_cycle)
@@ -202,7 +208,8 @@ def test_a_claim_returns_no_large_arguments(declare, gateway, make):
     options = {"queue_id": queue_id, "job_type_ids": f"{{{type_id}}}", "lease_seconds": 60, "worker_id": 1}
 
     claims = store.read_claimed_jobs(store.send_claim_jobs(gateway, batch=5, begin=5, **options))
-    loaded = store.load_large_arguments(gateway, claims, BATCH)
+    with gateway.transaction():
+        loaded = store.load_large_arguments(gateway, claims, BATCH)
 
     assert [each.arguments == NOT_LOADED for each in claims] == [False, True, True, False, True]
     assert [len(json.loads(each.arguments)["text"]) for each in loaded] == [100, SIZE, BATCH, 100]

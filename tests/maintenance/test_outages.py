@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import psycopg
 import pytest
-from django.db import DatabaseError, connection, transaction
+from django.db import DatabaseError, connection
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance import base
@@ -18,6 +18,7 @@ from django_pgbroker.maintenance.workers import FrozenSessionTerminator, WorkerM
 from django_pgbroker.operations.schedules import scheduler
 from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store import sessions
+from django_pgbroker.store.statement import ON_PRIMARY
 from tests.fixtures.schedules import NOON
 from tests.maintenance.test_runner import BACKEND, Counter, run_once, running
 from tests.maintenance.waiting import wait_until
@@ -212,36 +213,47 @@ def test_a_frozen_scheduler_loses_its_locks(schedules, monkeypatch):
 
 def leave_in_pipeline(session, rows, text):
     session.pgconn.enter_pipeline_mode()
-    session.pgconn.send_query_params(text, [])
+    session.pgconn.send_query_params(text.encode(), [])
     session.pgconn.send_flush_request()
     session.pgconn.flush()
     waiting = "select wait_event = 'ClientRead' and xact_start is not null from pg_stat_activity where pid = %s"
     wait_until(lambda: rows.one(waiting, session.info.backend_pid), "it freezes in a pipeline")
 
 
-def test_a_transaction_that_has_only_read_gets_time_for_a_slow_network(gateway, rows, monkeypatch):
-    monkeypatch.setattr(sessions, "FROZEN_SECONDS", 0.0)
-    with closing(open_gateway("default", "worker a").connection) as reader:
-        leave_in_pipeline(reader, rows, b"select from pgbroker.job_payload")
-        assert sessions.terminate_frozen_sessions(gateway, 10) == []
-        monkeypatch.setattr(sessions, "TRANSFER_SECONDS", 0.0)
-        assert FrozenSessionTerminator().tick(gateway, 10).moved == 1
-
-
-def test_a_paused_transaction_of_the_project_is_spared_if_it_inherits_our_name(gateway, monkeypatch):
+@pytest.mark.parametrize("waits_in", ["transaction", "copy", "pipeline"])
+def test_a_session_of_the_project_is_spared_if_it_inherits_our_name(gateway, rows, monkeypatch, waits_in):
     """PgBouncer leaves a server connection's name as it is for a client that has none."""
     monkeypatch.setattr(sessions, "FROZEN_SECONDS", 0.0)
-    monkeypatch.setattr(sessions, "TRANSFER_SECONDS", 0.0)
-    with transaction.atomic(), connection.cursor() as cursor:
-        cursor.execute("set local application_name = 'pgbroker maintenance a'; select pg_advisory_xact_lock(7)")
-        assert sessions.terminate_frozen_sessions(gateway, 10) == []
+    with closing(open_gateway("default", "maintenance a").connection) as session:
+        session.execute("begin; create temporary table imported (number int)", prepare=False)
+        if waits_in == "pipeline":
+            leave_in_pipeline(session, rows, "insert into imported values (1)")
+        elif waits_in == "copy":
+            session.pgconn.exec_(b"copy imported from stdin")
+        waiting = "select wait_event = 'ClientRead' from pg_stat_activity where pid = %s"
+        wait_until(lambda: rows.one(waiting, session.info.backend_pid), "it waits for its client")
+
+        assert FrozenSessionTerminator().tick(gateway, 10).moved == 0
+
+
+def test_a_worker_that_freezes_in_a_poll_cycle_is_terminated(gateway, rows, monkeypatch):
+    monkeypatch.setattr(sessions, "FROZEN_SECONDS", 0.0)
+    frozen = open_gateway("default", "worker a")
+    waiting = "select wait_event = 'ClientRead' from pg_stat_activity where pid = %s"
+    with closing(frozen.connection), pytest.raises(psycopg.OperationalError), frozen.pipelined_transaction():  # noqa: PT012
+        frozen.fetch("read_clock")
+        wait_until(lambda: rows.one(waiting, frozen.process_id), "it waits for its client")
+        assert FrozenSessionTerminator().tick(gateway, 10).moved == 1
+        wait_until(
+            lambda: not rows.one("select count(*) from pg_stat_activity where pid = %s", frozen.process_id), "it ends"
+        )
 
 
 def test_only_internal_sessions_idle_in_transaction_are_terminated(gateway, rows, monkeypatch):
     pipelined, idle, foreign = (open_gateway("default", role).connection for role in ("worker a", "worker b", "shop"))
     try:
         foreign.execute("begin")
-        leave_in_pipeline(pipelined, rows, b"select pg_advisory_xact_lock(7)")
+        leave_in_pipeline(pipelined, rows, f"{ON_PRIMARY}select pg_advisory_xact_lock(7)")
         monkeypatch.setattr(sessions, "FROZEN_SECONDS", 3600.0)
         assert sessions.terminate_frozen_sessions(gateway, 10) == []
         monkeypatch.setattr(sessions, "FROZEN_SECONDS", 0.0)

@@ -39,7 +39,9 @@ def count_index_conditions(text, role):
 def test_no_statement_loses_an_index_condition(roles, prefix):
     lost = {}
     for name in [name for name in statement_names() if name.startswith(prefix)]:
-        text = statement(name).text
+        text = statement(name).text.rpartition("cursor for")[2]
+        if text.startswith(("fetch", "close")):
+            continue
         if missing := count_index_conditions(text, "none") - count_index_conditions(text, roles.user("owner")):
             lost[name] = missing
 

@@ -247,7 +247,7 @@ def test_every_statement_is_granted_to_the_worker_or_the_operator(roles):
                 except psycopg.errors.InsufficientPrivilege:
                     yield name
 
-    operators_only = set(denied("worker", statement_names()))
+    operators_only = set(denied("worker", set(statement_names()) - {"fetch_arguments", "close_arguments"}))
     assert "edit_dead_letter" in operators_only
     erasure_only = {"scrub_audit_entries", "scrub_group_dependents", "scrub_run_groups"}
     assert set(denied("operator", operators_only)) == erasure_only | {"clear_copied_state", "add_names_with_ids"}

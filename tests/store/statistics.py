@@ -172,7 +172,7 @@ def make_params(tables: Tables, held: list[ClaimedJob], done: list[ClaimedJob]) 
             "delays": array_of_numbers(5.0 for _ in each),
             "run_microseconds": array_of_integers(n * 1000 for n in each),
             "results": array_of_texts(None for _ in each), "errors": array_of_texts(None for _ in each),
-            "reasons": array_of_texts(None for _ in each), "lapsed": False, "spared": "{}",
+            "reasons": array_of_texts(None for _ in each), "lapsed": False, "pieces": 0, "spared": "{}",
             "causes": array_of_integers(0 for _ in each),
         },
         "lock_outcomes": {

@@ -21,9 +21,6 @@ class BoundedConnection(psycopg.Connection[tuple[Any, ...]]):
     #: The longest wait for data during a statement. ``None`` waits forever. A change also applies to a current wait.
     silence_seconds: float | None = 15.0
 
-    #: Until this monotonic time, silence is expected: buffers on the way hide how much of an upload has arrived.
-    uploads_until = 0.0
-
     _original: object = None
 
     @classmethod
@@ -67,10 +64,6 @@ class BoundedConnection(psycopg.Connection[tuple[Any, ...]]):
             return bool(selector.select(seconds))
 
     def _check_silence(self, seconds: float) -> None:
-        if (
-            self.silence_seconds is not None
-            and self.silence_seconds < seconds
-            and time.monotonic() > self.uploads_until
-        ):
+        if self.silence_seconds is not None and seconds > self.silence_seconds:
             self.pgconn.finish()
             raise psycopg.OperationalError(f"Disconnected because the server did not respond for {seconds:.0f}s.")

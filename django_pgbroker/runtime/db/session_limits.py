@@ -62,15 +62,15 @@ def without_statement_timeout(wrapper: BaseDatabaseWrapper) -> Iterator[None]:
 
 
 @contextmanager
-def taking_time(gateway: CallerGateway) -> Iterator[None]:
+def atomic_without_timeout(gateway: CallerGateway) -> Iterator[None]:
     """Like ``without_statement_timeout()``, in a transaction or savepoint of its own."""
     with gateway.in_one_savepoint(), without_statement_timeout(gateway.connection):
         yield
 
 
-def reading_values(gateway: CallerGateway) -> AbstractContextManager[None]:
+def without_job_timeout(gateway: CallerGateway) -> AbstractContextManager[None]:
     """Lift a job type's limits for a read that may be large. A job without any needs no extra statements."""
-    return taking_time(gateway) if _limited.get() else nullcontext()
+    return atomic_without_timeout(gateway) if _limited.get() else nullcontext()
 
 
 def find_exceeded(limits: Mapping[str, float], error: BaseException) -> str | None:

@@ -47,7 +47,7 @@ left join lateral (
 
 
 -- fragment: claimed_payload
--- The columns of job_payload that a claim returns. Arguments that may be large are left to load_large_arguments.
+-- The columns of job_payload that a claim returns. Arguments that may be large are left to open_arguments.
 version, case when {{ is_small(arguments) }} then arguments::text else '' end as arguments, headers::text, correlation_id
 
 

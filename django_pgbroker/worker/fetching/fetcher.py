@@ -9,7 +9,7 @@ import math
 import random
 import time
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter
 
 from django_pgbroker.domain.attempt_results import release
@@ -18,6 +18,7 @@ from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.store.claim import load_large_arguments
+from django_pgbroker.worker.claim_stats import ClaimStats
 from django_pgbroker.worker.claims import InFlightJobs, release_waiting
 from django_pgbroker.worker.cycle import PollResult
 from django_pgbroker.worker.fetching.poller import ANY_NUMBER, Batch, Poll, QueuePoller
@@ -317,6 +318,11 @@ class Dispatcher:
         feeder.fetcher.resize(capacity)
         return capacity
 
+    def stop_prefetching(self) -> None:
+        """Call this after a failed poll cycle. Its claim may have been too large for the network."""
+        for feeder in self._feeders.values():
+            feeder.fetcher.forget_rate()
+
     def seconds_to_next_claim(self, now: float) -> float:
         """Return the time until the next poll of a pool that has room. The polls of a full pool can be overdue."""
         fetchers = [feeder.fetcher for feeder, held in self._count_held(()) if feeder.fetcher.has_room(held)]
@@ -373,7 +379,29 @@ class Dispatcher:
     def _kind_of(self, claim: ClaimedJob) -> ExecutorKind:
         return self._kinds[claim.queue_id, claim.job_type_id]
 
-    def load_arguments(self, found: PollResult, claims: list[ClaimedJob]) -> list[ClaimedJob]:
+    def dispatch(
+        self,
+        results: Sequence[PollResult],
+        stats: ClaimStats,
+        hold_suspects: Callable[[QueuePoller, list[ClaimedJob]], list[ClaimedJob]],
+    ) -> None:
+        """Track the jobs of these polls as in flight, and give them to their pools."""
+        now = time.monotonic()
+        waiting = deque((found, self._session.directory.apply_timeouts(found.claims)) for found in results)
+        for found, claims in waiting:  # All come first, because their leases must be renewed while arguments load.
+            found.update_poller(now)
+            stats.add(found.poll.poller.name, found.claims, now)
+            self._in_flight.add(claims)
+        try:
+            while waiting:
+                found, claims = waiting.popleft()
+                loaded = self._load_arguments(found, claims)
+                self.give(hold_suspects(found.poll.poller, loaded), is_early=found.poll.is_early)
+        finally:
+            for _, claims in waiting:
+                self._in_flight.accept(map(release, claims))
+
+    def _load_arguments(self, found: PollResult, claims: list[ClaimedJob]) -> list[ClaimedJob]:
         """Return the first of a poll's claims with their arguments, as far as there is room. Release the others.
 
         A free slot has room for one batch of bytes, and all jobs that aren't running share another.
@@ -391,11 +419,15 @@ class Dispatcher:
         if held >= feeder.pool.capacity:
             running = set().union(*(each.pool.running_ids() for each in self._feeders.values()))
             room -= self._in_flight.large_arguments.count_bytes(without=running)
-        loaded: list[ClaimedJob] = []
         try:
-            loaded = load_large_arguments(self._session.gateway, claims, room)
-        finally:
-            self._in_flight.accept(map(release, claims[len(loaded) :]))
+            with self._session.gateway.pipelined_transaction():
+                loaded = load_large_arguments(
+                    self._session.gateway, claims, room, self._session.transfers.record_download
+                )
+        except BaseException:
+            self._in_flight.accept(map(release, claims))
+            raise
+        self._in_flight.accept(map(release, claims[len(loaded) :]))
         self._in_flight.add_arguments(loaded)
         size = sum(len(claim.arguments or "") for claim in loaded)
         fetcher.lacks_bytes = size < BATCH_BYTES and len(loaded) < len(claims)

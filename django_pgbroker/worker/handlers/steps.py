@@ -17,7 +17,7 @@ from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.domain.typed.serialization import decode_separately, encode_separately
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.db.savepoints import limiting_savepoints
-from django_pgbroker.runtime.db.session_limits import taking_time
+from django_pgbroker.runtime.db.session_limits import atomic_without_timeout
 from django_pgbroker.store.encoding import storable_text
 from django_pgbroker.store.gateway import CallerGateway, autocommit
 from django_pgbroker.store.progress import CURSOR, SavedValue, find_steps, record_step
@@ -73,7 +73,7 @@ class StepStore:
 
     def _find(self, name: str | None = None) -> dict[str, SavedValue | None]:
         gateway = CallerGateway(self._database)
-        with autocommit(gateway.connection), nullcontext() if name is None else taking_time(gateway):
+        with autocommit(gateway.connection), nullcontext() if name is None else atomic_without_timeout(gateway):
             return find_steps(gateway, self._job_id, name)
 
     def _load(self, known: dict[str, SavedValue | None]) -> None:
@@ -159,7 +159,7 @@ class StepStore:
             if any(text and storable_text(gateway.connection.connection, text) != text for text in saved):
                 raise InvalidPayload("value", "It contains characters that the database's encoding does not support.")
             is_large = len(saved.text) > SMALL_LIMIT_BYTES
-            with limiting_savepoints(gateway), taking_time(gateway) if is_large else nullcontext():
+            with limiting_savepoints(gateway), atomic_without_timeout(gateway) if is_large else nullcontext():
                 is_saved = record_step(gateway, self._job_id, self._lease_token, name, saved.text, types=saved.types)
         if not is_saved:
             raise JobStopped(_LOST)

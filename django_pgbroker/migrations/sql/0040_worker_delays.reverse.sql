@@ -1,0 +1,1 @@
+alter table pgbroker.worker drop column delayed_at;

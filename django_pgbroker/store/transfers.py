@@ -1,0 +1,49 @@
+"""Move large values in pieces. Each piece is a statement, so the usual time limits suit any size and a slow network.
+
+Call these first in a transaction, so that no row is locked meanwhile. They call ``on_piece`` after each piece.
+"""
+
+from collections.abc import Callable, Collection
+
+from django_pgbroker.store.arrays import array_of_integers
+from django_pgbroker.store.gateway import Gateway
+
+#: The most that one statement moves. A character takes up to four bytes.
+PIECE_BYTES = 524_288
+PIECE_CHARACTERS = PIECE_BYTES // 4
+
+#: The statement ``fetch_arguments`` has the same number.
+_ROWS_PER_PIECE = 32
+
+
+def download_arguments(
+    gateway: Gateway, job_ids: Collection[int], max_bytes: int, on_piece: Callable[[], None]
+) -> dict[int, str | None]:
+    """Return the arguments of the first jobs, up to the one that takes their size to ``max_bytes``."""
+    params = {"ids": array_of_integers(job_ids), "bytes": max_bytes, "row_bytes": PIECE_BYTES // _ROWS_PER_PIECE}
+    gateway.send("open_arguments", params)
+    received: dict[int, bytearray] = {}
+    while True:
+        rows = gateway.fetch("fetch_arguments")
+        for job_id, part in rows:
+            received.setdefault(job_id, bytearray()).extend(part)
+        _end_piece(gateway, on_piece)
+        if len(rows) < _ROWS_PER_PIECE:
+            break
+    gateway.send("close_arguments")
+    return {job_id: received.pop(job_id).decode() or None for job_id in list(received)}
+
+
+def upload_results(gateway: Gateway, text: str, on_piece: Callable[[], None]) -> int:
+    """Store the text for ``acknowledge_jobs`` in this transaction, and return the number of its pieces."""
+    starts = range(0, len(text), PIECE_CHARACTERS)
+    for number, start in enumerate(starts, 1):
+        gateway.fetch("upload_results", {"number": number, "piece": text[start : start + PIECE_CHARACTERS]})
+        _end_piece(gateway, on_piece)
+    return len(starts)
+
+
+def _end_piece(gateway: Gateway, on_piece: Callable[[], None]) -> None:
+    on_piece()
+    if gateway.connection.info.server_version >= 170_000:
+        gateway.send("restart_transaction_timeout")
