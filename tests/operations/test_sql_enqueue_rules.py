@@ -143,10 +143,10 @@ def test_a_call_without_a_version_is_upcast_from_the_first(client, declare, depl
     assert [broker.JobHandle(each).result() for each in (old, new)] == [2000, 5]
 
 
-@pytest.mark.parametrize("text", ["Hello, world, ", '": ", \\', "é "])
+@pytest.mark.parametrize("text", ["Hello, world, ", '": ", \\', "é ", "a: null\null\x01"])
 def test_sql_and_python_refuse_the_same_size(client, declare, deploy, text):
     declare("tests.sized")(lambda **arguments: None)
-    arguments = {"a, b": [text * 100, {"b": 1, "c": [2, text]}]}
+    arguments = {"a, b": [text * 100, {"b": None, "c": [2.50, None, {}, text]}]}
     size = len(json.dumps(arguments, ensure_ascii=False, separators=(",", ":")).encode())
     for limit, is_accepted in ((size, True), (size - 1, False)):
         deploy(PAYLOAD_LIMIT_BYTES=limit)

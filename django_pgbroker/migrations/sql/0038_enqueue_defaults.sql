@@ -63,15 +63,11 @@ begin
     skipped := array_remove(array(select jsonb_array_elements_text(rules -> 'skipped')), 'tags');
     problem := case
         when jsonb_typeof(arguments) is distinct from 'object' then 'arguments must be a JSON object.'
-        -- Python measures JSON without the space that jsonb prints after each comma and colon.
+        -- Python measures JSON without the space that jsonb prints after each comma and colon. json_strip_nulls()
+        -- writes no spaces, and keeps a member whose null is replaced by a value of the same length.
         when octet_length(stored_text) > max_bytes and (
             octet_length(stored_text) > max_bytes * 1.5
-            or octet_length(stored_text) - (
-                select length(between_strings) - length(replace(between_strings, ' ', ''))
-                from regexp_replace(
-                    replace(replace(stored_text, repeat(chr(92), 2), ''), chr(92) || '"', ''), '"[^"]*"', '', 'g'
-                ) as between_strings
-            ) > max_bytes
+            or octet_length(json_strip_nulls(replace(stored_text, ': null', ': true')::json)::text) > max_bytes
         ) then format(
             'arguments must have at most %s bytes of JSON. Store the data elsewhere and pass a reference to it.',
             to_char(max_bytes, 'FM999,999,999')
