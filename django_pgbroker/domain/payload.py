@@ -7,10 +7,9 @@ import json
 import math
 import re
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from decimal import Decimal
 from enum import Enum
-from itertools import batched, chain
+from itertools import batched, chain, filterfalse, repeat
 from json.encoder import encode_basestring
 from types import MappingProxyType
 from typing import Any, NoReturn
@@ -44,7 +43,7 @@ _FEW_ITEMS = 8
 _SHORT_TEXT = 1_000
 _CONSTANTS = {None: "null", True: "true", False: "false"}
 _LARGE_PART_BYTES = 200
-_LARGE_FLOAT = 1e20
+_PLAIN_SCALARS = frozenset({str, int, float, bool, type(None)})
 _ONLY_STRINGS = frozenset({str})
 _JSON = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":"))
 _EXPONENT = re.compile(r"e[+-]\d+(?:[,\]}]|\Z)")
@@ -158,6 +157,14 @@ def _expand_exponent(found: re.Match[str]) -> str:
     return plain if "." in plain else plain + ".0"
 
 
+def _count_growth(text: str) -> int:
+    """Return the number of characters that ``_expand_exponent()`` adds to a float, without expanding it."""
+    digits, _, exponent = text.partition("e")
+    if (power := int(exponent)) > 0:
+        return power + 3 + (text[0] == "-") - len(text)
+    return -power - len(exponent) - ("." in digits)
+
+
 def count_bytes(text: str) -> int:
     return len(text) if text.isascii() else len(text.encode())
 
@@ -262,7 +269,7 @@ class Encoder:
 
     def add_items(self, items: Sequence[Any], ancestors: Ancestors) -> Converted:
         self.count(2 * len(items))
-        if len(items) > _FEW_ITEMS and (converted := self.add_all_at_once(items, set(map(type, items)))):
+        if len(items) > _FEW_ITEMS and (converted := self.add_all_at_once(items, ancestors)):
             return converted
         data: list[Any] = []
         types = []
@@ -297,27 +304,56 @@ class Encoder:
             raise
         return data, types or None
 
-    def add_all_at_once(self, items: Sequence[Any], kinds: set[type]) -> Converted | None:
-        """Accept ordinary integers, strings or floats without a loop in Python. Return ``None`` for other items."""
-        if kinds == {dict}:  # Most lists of too many rows are refused here.
-            self.check_size(size := self._size + 5 * sum(map(len, items)))
-            if _ONLY_STRINGS.issuperset(map(type, chain.from_iterable(items))):
-                self.check_size(size + sum(map(len, chain.from_iterable(items))))
-        if kinds == {int} and max(map(int.bit_length, items)) <= MAX_INTEGER_BITS:
-            self.count(sum(map(int.bit_length, items)) * 3 // 10 - len(items))
-            return list(items), None
-        if kinds == _ONLY_STRINGS:
-            self.check_size(self._size + sum(map(len, items)))
-            with suppress(InvalidPayload):
-                self._add_text("".join(items))
+    def add_all_at_once(self, items: Sequence[Any], ancestors: Ancestors) -> Converted | None:
+        """Accept plain scalars, or dicts of them, without a call for each. Return ``None`` for other items."""
+        size, kinds = self._size, set(map(type, items))
+        if kinds != {dict}:
+            if self._add_scalars(items, kinds):
                 return list(items), None
-        if kinds == {float} and sum(map(abs, items)) < _LARGE_FLOAT and min(map(abs, items)) > 1 / _LARGE_FLOAT:
-            # Writing floats is slow, so they are only measured if they could exceed the limit.
-            is_far = 6 * self._size + 24 * len(items) < self._limit
-            for batch in batched(items, 10_000):
-                self.count(2 * len(batch) if is_far else sum(map(len, map(repr, batch))) - len(batch))
-            return list(items), None
+        elif len(ancestors) < MAX_DEPTH:
+            self.count(5 * sum(map(len, items)))
+            keys, values = list(chain.from_iterable(items)), list(chain.from_iterable(map(dict.values, items)))
+            if (
+                _ONLY_STRINGS.issuperset(map(type, keys))
+                and self._add_texts(keys, 0)
+                and self._add_scalars(values, set(map(type, values)))
+            ):
+                return list(map(dict, items)), None
+        self._size = size
         return None
+
+    def _add_scalars(self, values: Sequence[Any], kinds: set[type]) -> bool:
+        """Count the values and return true, unless one of them needs ``add()`` to convert or refuse it."""
+        if not kinds <= _PLAIN_SCALARS:
+            return False
+        for kind in kinds & {str, int, float}:
+            alike: Any = values if len(kinds) == 1 else [each for each in values if type(each) is kind]
+            if kind is int:
+                if max(map(int.bit_length, alike)) > MAX_INTEGER_BITS:
+                    return False
+                self.count(max(sum(map(int.bit_length, alike)) * 3 // 10 - len(alike), 0))
+            elif not (self._add_texts(alike, 1) if kind is str else self._add_floats(alike)):
+                return False
+        return True
+
+    def _add_texts(self, texts: Sequence[str], quotes: int) -> bool:
+        self.count(sum(map(len, texts)) + quotes * len(texts))
+        joined = "".join(texts)
+        return "\x00" not in joined and (joined.isascii() or not _SURROGATE.search(joined))
+
+    def _add_floats(self, values: Sequence[float]) -> bool:
+        if not all(map(math.isfinite, values)) or -1 in map(math.copysign, repeat(1), filterfalse(None, values)):
+            return False
+        # Writing floats is slow, so they are only measured if they could exceed the limit.
+        extremes = (choose(map(abs, filter(None, values)), default=1) for choose in (min, max))
+        longest = 22 + max(abs(math.log10(each)) for each in extremes)
+        if 6 * self._size + longest * len(values) < self._limit:
+            self.count(2 * len(values))
+            return True
+        for batch in batched(values, 10_000):
+            texts = list(map(repr, batch))
+            self.count(sum(map(len, texts)) - len(texts) + sum(_count_growth(each) for each in texts if "e" in each))
+        return True
 
     def _add_text(self, text: str) -> None:
         self.count(len(text) + 1)
@@ -331,7 +367,7 @@ class Encoder:
             raise InvalidPayload("", f"JSON cannot represent {value!r}. Use None or a string.")
         if value == 0 and math.copysign(1, value) < 0:
             raise InvalidPayload("", "-0.0 would arrive as 0.0. Use 0.0.")
-        self._size += abs(math.frexp(value)[1]) >> 2  # It is written without an exponent.
+        self.count(abs(math.frexp(value)[1]) >> 2)  # It is written without an exponent.
 
 
 def merge_equal(parts: list[Any]) -> list[Any]:

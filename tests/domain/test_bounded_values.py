@@ -190,6 +190,43 @@ def test_a_long_list_of_one_type_has_the_same_json_and_size_as_its_items(item):
         encode_result([item] * 50, len(text.encode()) - 1)
 
 
+@pytest.mark.parametrize("item", [1.5e-7, -1e-7, 1.25e-300, 1e16, -1.2345678901234568e16, 1e308, 0.25])
+@pytest.mark.parametrize("first", [0.0, None])
+def test_too_many_floats_are_refused_before_any_is_expanded(monkeypatch, first, item):
+    items = [first, *[item] * 100]
+    size = len(text := encode_result(items))
+    assert encode_result(items, size) == text
+
+    monkeypatch.setattr("django_pgbroker.domain.typed.serialization.dump_json", pytest.fail)
+    with pytest.raises(PayloadTooLarge):
+        encode_result(items, size - 10)
+
+
+def test_too_many_rows_are_refused_without_a_call_for_each():
+    rows = [{"id": number, "note": None, "name": "Ada", "score": 0.5} for number in range(2_000)]
+    size = len(encode(rows, "result"))
+
+    with bounded(calls=100, memory=10_000_000), pytest.raises(PayloadTooLarge):
+        encode_result(rows, size - 1)
+
+
+@pytest.mark.parametrize(
+    "bad", ["\0", "\ud800", -0.0, float("nan"), 1 << 20_000, {"\0": 1}], ids=lambda bad: type(bad).__name__
+)
+def test_an_invalid_value_among_many_rows_is_refused_with_its_path(bad):
+    for last in (bad, {"id": bad}):
+        with pytest.raises(InvalidPayload) as raised:
+            encode_result([{"id": 1} if type(last) is dict else 1] * 20 + [last])
+
+        assert raised.value.path.startswith("result[20]")
+
+
+def test_the_last_level_of_rows_counts_for_the_depth():
+    encode_result(doubled(lambda value: [value], [{"id": 1}] * 20, times=98))
+    with pytest.raises(InvalidPayload, match="nested"):
+        encode_result(doubled(lambda value: [value], [{"id": 1}] * 20, times=99))
+
+
 @pytest.mark.parametrize("item", [UUID(int=7), Decimal("1.10"), date(2027, 1, 8), {"id": 1}, [1], [], {}])
 def test_a_long_list_of_one_other_type_is_restored_and_fits_its_exact_size(item):
     text = encode_result([item] * 50)

@@ -53,10 +53,10 @@ class TypedEncoder(Encoder):
             return self._add_scalar(scalar, value)
         return super().add_other(value, ancestors)
 
-    def add_all_at_once(self, items: Sequence[Any], kinds: set[type]) -> Converted | None:
-        scalar = SCALARS.get(type(items[0])) if len(kinds) == 1 else None
-        if scalar is None or scalar.tag not in ("uuid", "decimal", "date"):
-            return super().add_all_at_once(items, kinds)
+    def add_all_at_once(self, items: Sequence[Any], ancestors: Ancestors) -> Converted | None:
+        scalar = SCALARS.get(type(items[0]))
+        if scalar is None or scalar.tag not in ("uuid", "decimal", "date") or len(set(map(type, items))) > 1:
+            return super().add_all_at_once(items, ancestors)
         data: list[str] = []
         for batch in batched(items, 1_000):
             data += (texts := list(map(scalar.write, batch)))
