@@ -4,7 +4,7 @@ import re
 from datetime import timedelta
 from pathlib import Path
 
-from django_pgbroker.admin import job_forms, long_input
+from django_pgbroker.admin import long_input
 from django_pgbroker.conf import Settings
 from django_pgbroker.contrib.celery.job_types import MAX_MESSAGE_BYTES
 from django_pgbroker.domain import (
@@ -28,6 +28,7 @@ from django_pgbroker.domain.schedules import cron, misfire, recurrence, targets
 from django_pgbroker.domain.workflows import dependencies, parent_results
 from django_pgbroker.operations import job_types, pages
 from django_pgbroker.operations.actions import jobs_by_id
+from django_pgbroker.operations.enqueue import argument_fields
 from django_pgbroker.operations.enqueue.input_limit import INPUT_FACTOR, find_input_limit
 from django_pgbroker.operations.failures import breakers as breaker_actions
 from django_pgbroker.operations.limits import actions as limit_actions
@@ -71,7 +72,7 @@ def list_limits():
         "A note": [actions.MAX_NOTE_LENGTH],
         "A job search": [job_search.MAX_TERMS, job_search.MAX_SEARCH_LENGTH],
         "Any other field": [long_input.MAX_FIELD_LENGTH],
-        "Arguments that an admin form": [job_forms.MAX_FORM_BYTES],
+        "Arguments that an admin form": [argument_fields.MAX_FORM_BYTES],
         "`--match`": [match.MAX_MATCH_LENGTH],
         "Tags": [options.MAX_TAGS],
         "Dependencies": [dependencies.MAX_EDGES, dependencies.MAX_ITEMS],

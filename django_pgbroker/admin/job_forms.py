@@ -1,9 +1,8 @@
 """The forms for enqueueing, cloning and editing a job, with one field for each of the handler's parameters."""
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
-from itertools import accumulate
 from typing import Any
 
 from django import forms
@@ -23,7 +22,6 @@ from django_pgbroker.domain.errors import InvalidArguments, InvalidPayload, Pgbr
 from django_pgbroker.domain.formatting import describe_bytes
 from django_pgbroker.models import Tenant
 from django_pgbroker.operations.enqueue.argument_fields import (
-    MAX_FORM_BYTES,
     OTHER_ARGUMENTS,
     ArgumentField,
     FieldKind,
@@ -38,11 +36,7 @@ class ArgumentsForm(ReasonForm):
     def __init__(self, *args: Any, argument_fields: tuple[ArgumentField, ...], **options: Any) -> None:
         self.argument_fields = argument_fields
         super().__init__(*args, **options)
-        self._omitted = _choose_omitted(argument_fields)
-        fields = {
-            _field_name(each.name): _make_omitted_field(each) if each.name in self._omitted else _make_field(each)
-            for each in argument_fields
-        }
+        fields = {_field_name(each.name): _make_field(each) for each in argument_fields}
         self.fields = {**fields, **self.fields}
 
     def groups(self) -> list[tuple[str, list[forms.BoundField]]]:
@@ -85,8 +79,6 @@ class ArgumentsForm(ReasonForm):
 
     def _text_of(self, field: ArgumentField) -> str:
         value = self.cleaned_data[_field_name(field.name)]
-        if field.name in self._omitted and not value:
-            return field.initial or ""
         return {True: "true", False: "false"}[value] if isinstance(value, bool) else str(value)
 
 
@@ -133,12 +125,6 @@ def _field_name(argument: str) -> str:
     return f"argument.{argument.replace(' ', '-')}"
 
 
-def _choose_omitted(fields: Iterable[ArgumentField]) -> set[str]:
-    sizes = sorted((len((each.initial or "").encode()), each.name) for each in fields)
-    totals = accumulate(size for size, _name in sizes)
-    return {name for (_size, name), total in zip(sizes, totals, strict=True) if total > MAX_FORM_BYTES}
-
-
 def describe_omitted(size: int) -> str:
     """Return the help text of a field whose stored value is left out."""
     return _(
@@ -147,16 +133,12 @@ def describe_omitted(size: int) -> str:
     ) % {"size": describe_bytes(size)}
 
 
-def _make_omitted_field(field: ArgumentField) -> forms.Field:
-    shown = _make_field(replace(field, initial=None, is_required=False))
-    shown.help_text = f"{field.hint} {describe_omitted(len((field.initial or '').encode()))}".lstrip()
-    return shown
-
-
 def _make_field(field: ArgumentField) -> forms.Field:
     label = _("Other arguments") if field.name == OTHER_ARGUMENTS else field.name
     optional = _("Leave blank to use the handler's default.")
     hint = field.hint if field.is_required else f"{field.hint} {optional}".strip()
+    if field.omitted_bytes:
+        field, hint = replace(field, is_required=False), f"{field.hint} {describe_omitted(field.omitted_bytes)}".strip()
     shared: Mapping[str, Any] = {"label": label, "help_text": hint, "initial": field.initial}
     if field.is_sensitive:
         return _make_secret_field(field, hint)

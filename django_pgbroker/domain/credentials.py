@@ -6,6 +6,7 @@ The patterns mean the same in Python and PostgreSQL, and are case-insensitive.
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
+from itertools import chain
 from typing import Any
 
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, MAX_DEPTH, TYPES_KEY
@@ -49,6 +50,8 @@ def is_credential(name: object, value: object) -> bool:
 
 def find_credentials(value: object) -> Iterator[tuple[Path, Any]]:
     """Yield the path and value of each credential in JSON or in a handler's arguments."""
+    if not any(any(map(is_credential_name, names)) for names, _ in _list_levels(value)):
+        return
     pending: list[tuple[Path, object]] = [((), value)]
     seen: set[int] = set()
     for path, container in pending:
@@ -62,6 +65,13 @@ def find_credentials(value: object) -> Iterator[tuple[Path, Any]]:
 
 def has_credentials(value: object) -> bool:
     return next(find_credentials(value), None) is not None
+
+
+def has_redacted(value: object) -> bool:
+    """Return whether a string at any depth contains ``REDACTED``."""
+    return any(
+        REDACTED in each for _, members in _list_levels([value]) for each in members if issubclass(type(each), str)
+    )
 
 
 def hide_credentials(value: Any, levels: int = MAX_DEPTH) -> Any:
@@ -119,6 +129,21 @@ def cut_after_name(text: str) -> str:
 def write_path(path: Path) -> str:
     """Return ``accounts[0].password``."""
     return "".join(f"[{key}]" if isinstance(key, int) else f".{key}" for key in path).removeprefix(".")
+
+
+def _list_levels(value: object) -> Iterator[tuple[set[Any], list[Any]]]:
+    """Yield the distinct keys and the members at each depth. It makes no call for a plain dict or list."""
+    members, seen = [value], dict[int, Any]()
+    while found := {id(each): each for each in members if type(each) not in _SCALARS and id(each) not in seen}:
+        seen |= found
+        lists = [each for each in found.values() if type(each) is list]
+        dicts = [
+            each if type(each) is dict else dict(_list_members(each))
+            for each in found.values()
+            if type(each) is not list
+        ]
+        members = list(chain.from_iterable(chain(lists, map(dict.values, dicts))))
+        yield set(chain.from_iterable(dicts)), members
 
 
 def _list_members(value: Any) -> Iterable[tuple[Any, Any]]:

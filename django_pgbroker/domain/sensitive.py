@@ -16,7 +16,7 @@ from django_pgbroker.domain.errors import ConfigurationError, InvalidPayload, sh
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, MAX_DEPTH, RESERVED_KEYS, TYPES_KEY, member_path
 from django_pgbroker.domain.redaction import REDACTED
-from django_pgbroker.domain.typed.serialization import split_types, without_order
+from django_pgbroker.domain.typed.serialization import drop_order, split_types, without_order
 from django_pgbroker.domain.typed.supported_types import dump_record, is_pydantic, is_record
 from django_pgbroker.domain.validation import plain
 
@@ -63,7 +63,7 @@ def list_sensitive(stored: Any, declared: Collection[str] = ()) -> list[str]:
     """Return the names of the stored arguments that are encrypted or are ``declared`` as sensitive."""
     if not isinstance(stored, Mapping):
         return []
-    tokens, values = stored.get(ENCRYPTED_KEY), split_types(stored)[0]
+    tokens, values = stored.get(ENCRYPTED_KEY), split_types(drop_order(stored))[0]
     plain = (name for name in declared if isinstance(values, Mapping) and name in values)
     return sorted({*(tokens if isinstance(tokens, dict) else ()), *plain})
 

@@ -56,12 +56,10 @@ def redrive_jobs(
     return [Redriven(job_id, JobState(state), queue) for job_id, state, queue, _ in rows]
 
 
-def edit_job(gateway: CallerGateway, job_id: int, arguments: str, version: int, *, is_dead_letter: bool) -> str | None:
-    """Replace a job's arguments. Return the old arguments as JSON text, or ``None`` if the job is gone."""
+def edit_job(gateway: CallerGateway, job_id: int, arguments: str, version: int, *, is_dead_letter: bool) -> None:
+    """Replace the arguments of a job that the caller has locked."""
     name = "edit_dead_letter" if is_dead_letter else "edit_payload"
-    for (before,) in gateway.fetch(name, {"id": job_id, "arguments": arguments, "version": version}):
-        return str(before)
-    return None
+    gateway.execute(name, {"id": job_id, "arguments": arguments, "version": version})
 
 
 def find_job_to_clone(gateway: CallerGateway, job: LockedJob, default_timeout_seconds: int) -> NewJob | None:

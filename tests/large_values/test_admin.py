@@ -1,11 +1,16 @@
 """An admin page reads and sends a limited number of bytes, and a form keeps the values that it leaves out."""
 
+import json
+from decimal import Decimal
+
 import pytest
 
 from django_pgbroker.domain.schedules.spec import read_schedule
 from django_pgbroker.models import ArchivedJob, JobPayload, index_scan
+from django_pgbroker.testing import run_jobs
 from tests import factories
 from tests.admin.pages import MODELS, list_url, url_of
+from tests.domain.test_bounded_values import bounded
 from tests.large_values.values import BATCH, MAKERS, SIZE, make_repeated
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("small_batches", "receipts")]
@@ -99,6 +104,44 @@ def test_an_omitted_argument_keeps_its_credentials(operator, declare):
     assert b"hunter2" not in page.content
     assert JobPayload.objects.get().arguments["account"] == {"password": "hunter2", "logo": LARGE}
     assert JobPayload.objects.get().arguments["order_id"] == 8
+
+
+def test_a_replaced_large_argument_keeps_a_redacted_credential(operator, declare):
+    job = declare("tests.sign_up")(lambda account: None).enqueue({"password": "hunter2", "logo": LARGE})
+    entered = json.dumps({"password": "[redacted]", "logo": ""})
+
+    operator.post(f"{list_url('job')}{job.id}/edit/", {"argument.account": entered, "confirmed": "1"})
+
+    assert JobPayload.objects.get().arguments == {"account": {"password": "hunter2", "logo": ""}}
+
+
+@pytest.mark.parametrize("name", ["rows", "other"])
+def test_an_omitted_argument_keeps_its_types_and_order(operator, declare, name):
+    value, seen = [{"price": Decimal("1.10"), "id": (1, 2.0)}, {2: LARGE, 1: b"x"}], []
+    take = declare("tests.take")(lambda number, rows=None, **rest: seen.extend([number, rows or rest["other"]]))
+    job = take.enqueue(7, **{name: value})
+
+    operator.post(f"{list_url('job')}{job.id}/edit/", {"argument.number": "8", "confirmed": "1"})
+    run_jobs()
+
+    assert repr(seen) == repr([8, value])
+
+
+def test_an_edit_does_not_repeat_the_work_for_an_omitted_argument(operator, declare):
+    rows = [{"name": f"user {number}" * 5, "id": number} for number in range(5_000)]
+    take = declare("tests.take")(lambda number, rows: None)
+    small, large = (f"{list_url('job')}{take.enqueue(7, each).id}/edit/" for each in ([], rows))
+    entered = {"argument.number": "8", "confirmed": "1"}
+    operator.post(small)  # Imports don't count.
+    operator.post(small, entered | {"argument.rows": "[]"})
+
+    with bounded(calls=10 * len(rows), memory=50_000_000):
+        operator.post(large)
+    with bounded(calls=10 * len(rows), memory=50_000_000):
+        operator.post(large, entered)
+
+    assert repr(JobPayload.objects.latest("pk").arguments["rows"]) == repr(rows)
+    assert JobPayload.objects.latest("pk").arguments["number"] == 8
 
 
 def test_a_schedules_form_leaves_out_large_arguments(operator):

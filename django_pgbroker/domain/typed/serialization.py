@@ -148,6 +148,16 @@ def without_order(stored: Any) -> Any:
     return {VALUE_KEY: data, TYPES_KEY: types} if VALUE_KEY in stored else {**data, TYPES_KEY: types}
 
 
+def drop_order(stored: Any) -> Any:
+    """Like ``without_order()``, for arguments whose order is not needed. Their dicts are not rebuilt."""
+    types = stored.get(TYPES_KEY) if type(stored) is dict and VALUE_KEY not in stored else None
+    if type(types) is not dict or ORDER_KEY not in types:
+        return stored
+    values = {name: value for name, value in stored.items() if name != TYPES_KEY}
+    types = {name: each for name, each in types.items() if name != ORDER_KEY}
+    return {**values, TYPES_KEY: types} if types else values
+
+
 def without_types(value: object) -> Any:
     """Return the plain JSON that is stored for a value."""
     return take_apart(value, "value").data

@@ -9,11 +9,11 @@ from typing import Any
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action_types import Action
+from django_pgbroker.domain.credentials import has_redacted
 from django_pgbroker.domain.internal_headers import SEQUENCE_HEADER
 from django_pgbroker.domain.job_spec import NewJob
-from django_pgbroker.domain.redaction import REDACTED
-from django_pgbroker.domain.sensitive import list_texts
 from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.typed.serialization import drop_order
 from django_pgbroker.operations.actions.unique_keys import (
     RedriveKeys,
     describe_held_key,
@@ -209,7 +209,8 @@ def _edit(gateway: CallerGateway, jobs: Sequence[LockedJob], options: Options, a
     arguments = offload(gateway, job.id, job.job_type, arguments)
     store.edit_job(gateway, job.id, arguments, declared.version, is_dead_letter=job.state.is_finished)
     old, new = (
-        {"arguments": redact_arguments(json.loads(text), job.job_type)} for text in (stored.arguments, arguments)
+        {"arguments": redact_arguments(drop_order(json.loads(text)), job.job_type)}
+        for text in (stored.arguments, arguments)
     )
     return BatchResult([job.id], new | after, before=old, woken=_queues_of(jobs))
 
@@ -271,7 +272,7 @@ def _with_sequence(headers: str | None, job_type: str, arguments: str) -> str | 
 def _encode(job_type: JobType, stored: NewJob, arguments: Mapping[str, object], actor: Actor) -> str:
     """Check new arguments for a job against its handler, and return them as JSON text."""
     tenant = stored.spec.tenant
-    if job_type.is_celery_task or any(REDACTED in text for text in list_texts(list(arguments.values()))):
+    if job_type.is_celery_task or has_redacted(arguments):
         former = load_for_editing(job_type, stored.arguments, stored.spec.version, tenant)
         arguments = keep_hidden(arguments, former, job_type.sensitive)
     bound = read_entered(

@@ -9,6 +9,7 @@ from dataclasses import field as dataclass_field
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum, EnumType
+from itertools import accumulate
 from typing import Any, Literal, Union
 from uuid import UUID
 
@@ -18,7 +19,7 @@ from django.utils import timezone
 from django_pgbroker.domain.arguments import MISSING, Parameter
 from django_pgbroker.domain.credentials import has_credentials, hide_credentials, is_redacted, keep_credentials
 from django_pgbroker.domain.errors import InvalidArguments, InvalidPayload
-from django_pgbroker.domain.payload import read_json
+from django_pgbroker.domain.payload import count_bytes, read_json
 from django_pgbroker.domain.redaction import REDACTED
 from django_pgbroker.domain.sensitive import is_credential_parameter
 from django_pgbroker.domain.typed.annotations import KnownClasses, split
@@ -66,6 +67,8 @@ class ArgumentField:
         is_sensitive: Whether the value must never be displayed.
         keeps_secret: Whether an empty field keeps the stored sensitive value.
         former: The stored JSON, if ``initial`` hides credentials in it.
+        stored: The stored value.
+        omitted_bytes: The size of the stored value if it is too large to show. An empty field then keeps it.
     """
 
     job_type: str
@@ -81,6 +84,8 @@ class ArgumentField:
     is_sensitive: bool = False
     keeps_secret: bool = False
     former: Any = dataclass_field(default=None, repr=False)
+    stored: Any = dataclass_field(default=None, repr=False)
+    omitted_bytes: int = 0
 
 
 def list_fields(job_type: JobType, stored: Mapping[str, Any] | None = None) -> tuple[ArgumentField, ...]:
@@ -109,8 +114,30 @@ def list_fields(job_type: JobType, stored: Mapping[str, Any] | None = None) -> t
         field = ArgumentField(
             job_type.name, OTHER_ARGUMENTS, FieldKind.JSON, is_required=False, hint=hint, classes=job_type.types.classes
         )
-        filled.append(replace(field, initial=_write_stored(others)) if others else field)
-    return tuple(map(_without_credentials, filled))
+        filled.append((_omit_if_large(field, others) or _with_json(field, others)) if others else field)
+    return _omit_longest(list(map(_without_credentials, filled)))
+
+
+def _omit_if_large(field: ArgumentField, value: Any) -> ArgumentField | None:
+    """Decide before the value is formatted, searched for credentials and read back."""
+    with suppress(InvalidPayload):
+        if (size := count_bytes(encode(value, "value"))) > MAX_FORM_BYTES:
+            return replace(field, stored=value, omitted_bytes=size)
+    return None
+
+
+def _omit_longest(fields: list[ArgumentField]) -> tuple[ArgumentField, ...]:
+    sizes = sorted((len((each.initial or "").encode()), each.name) for each in fields)
+    totals = accumulate(size for size, _ in sizes)
+    omitted = {name: size for (size, name), total in zip(sizes, totals, strict=True) if total > MAX_FORM_BYTES}
+    return tuple(
+        replace(each, initial=None, omitted_bytes=omitted[each.name]) if each.name in omitted else each
+        for each in fields
+    )
+
+
+def _with_json(field: ArgumentField, value: Any) -> ArgumentField:
+    return replace(field, initial=_write_stored(value), stored=value)
 
 
 def _without_credentials(field: ArgumentField) -> ArgumentField:
@@ -175,13 +202,13 @@ def choice_text(choice: Any) -> str:
 def _read_each(fields: tuple[ArgumentField, ...], texts: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
     for field in fields:
         text = texts.get(field.name, "")
-        if not text:
+        if not text and not field.omitted_bytes:
             if field.keeps_secret:
                 yield field.name, REDACTED
             elif field.is_required:
                 raise InvalidArguments(field.job_type, field.name, MISSING)
             continue
-        value = read_argument(field, text)
+        value = read_argument(field, text) if text else field.stored
         if field.name != OTHER_ARGUMENTS:
             yield field.name, value
         elif isinstance(value, dict):
@@ -230,7 +257,8 @@ def _choose_kind(annotation: Any) -> tuple[FieldKind, str, tuple[Any, ...]]:
 def _with_default(field: ArgumentField, default: Any) -> ArgumentField:
     """Use the handler's default as the initial value, if it round-trips through the field."""
     text = None if default is None or field.is_sensitive else _write(field, default)
-    return replace(field, initial=text) if text is not None and _round_trips(field, text, default) else field
+    is_shown = text is not None and _round_trips(field, text, default)
+    return replace(field, initial=text, stored=default) if is_shown else field
 
 
 def _with_stored_value(field: ArgumentField, value: Any, shown: Any, *, is_declared: bool) -> ArgumentField:
@@ -238,11 +266,13 @@ def _with_stored_value(field: ArgumentField, value: Any, shown: Any, *, is_decla
         return replace(field, is_sensitive=True, keeps_secret=True)
     field = replace(field, is_sensitive=False)
     value = shown if isinstance(shown, str) else value  # The JSON text of a Celery task, without its hidden values.
+    as_json = replace(field, kind=FieldKind.JSON, hint="JSON.", keeps_initial=True)
+    if field.kind is FieldKind.JSON and (omitted := _omit_if_large(as_json, value)):
+        return omitted
     text = _write(field, value)
-    is_large = field.kind is FieldKind.JSON and len(text or "") > MAX_FORM_BYTES
-    if text is not None and not is_large and _round_trips(field, text, value):
-        return replace(field, initial=text)
-    return replace(field, kind=FieldKind.JSON, hint="JSON.", initial=_write_stored(value), keeps_initial=True)
+    if text is not None and _round_trips(field, text, value):
+        return replace(field, initial=text, stored=value)
+    return _with_json(as_json, value)
 
 
 def _write(field: ArgumentField, value: Any) -> str | None:
