@@ -11,7 +11,7 @@ from django_pgbroker.domain.celery_arguments import OWN_REPRS_PROPERTY
 
 #: Until a message reaches the transport, this property identifies each default repr. The option ``headers`` and
 #: a receiver of ``before_task_publish`` can still replace one.
-_DEFAULTS_PROPERTY = "pgbroker_default_reprs"
+DEFAULTS_PROPERTY = "pgbroker_default_reprs"
 
 _NAMES = ("argsrepr", "kwargsrepr")
 
@@ -44,7 +44,7 @@ def _watch(amqp: Any) -> None:
 def _create_message(create: Callable[..., Any], /, *args: Any, **options: Any) -> Any:
     message = create(*args, **options)
     defaults = {name: _identify(message.headers[name]) for name in _NAMES if options.get(name) is None}
-    message.properties[_DEFAULTS_PROPERTY] = defaults
+    message.properties[DEFAULTS_PROPERTY] = defaults
     return message
 
 
@@ -55,7 +55,7 @@ def _identify(text: object) -> int:
 
 def mark_own_reprs(headers: Mapping[str, Any], properties: dict[str, Any]) -> None:
     """Add the mark to the properties of a message that is being published."""
-    if (defaults := properties.pop(_DEFAULTS_PROPERTY, None)) is None:
+    if (defaults := properties.pop(DEFAULTS_PROPERTY, None)) is None:
         watch_reprs(get_app())  # The app may not have existed when Django started.
     else:
         properties[OWN_REPRS_PROPERTY] = [name for name in _NAMES if defaults.get(name) != _identify(headers.get(name))]

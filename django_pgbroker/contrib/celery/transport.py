@@ -20,7 +20,7 @@ from django_pgbroker.contrib.celery.brokers import forward_command
 from django_pgbroker.contrib.celery.connections import ConnectFailed, check_connection
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.publishing import publish
-from django_pgbroker.contrib.celery.reprs import mark_own_reprs
+from django_pgbroker.contrib.celery.reprs import DEFAULTS_PROPERTY, mark_own_reprs
 from django_pgbroker.contrib.celery.setting_names import spell
 from django_pgbroker.domain.version import __version__
 from django_pgbroker.lazy import lazy_function
@@ -283,7 +283,7 @@ def _read_task(queue: str, message: dict[str, Any]) -> TaskMessage:
     properties = {
         name: value
         for name, value in message["properties"].items()
-        if name == "delivery_info" or isinstance(value, str | int | None) or _is_json(value)
+        if name in ("delivery_info", DEFAULTS_PROPERTY) or isinstance(value, str | int | None) or _is_json(value)
     }
     mark_own_reprs(message["headers"], properties)
     return TaskMessage(
