@@ -205,7 +205,7 @@ def test_an_app_that_django_did_not_know_marks_its_later_messages(app, charge):
 
 def test_the_app_can_still_be_pickled(app):
     assert app.conf.task_protocol == 2  # Configure the app.
-    assert type(pickle.loads(pickle.dumps(app.amqp_cls))(app=app)) is type(app.amqp)
+    assert type(pickle.loads(pickle.dumps(app.amqp_cls))(app=app)) is AMQP
 
 
 def test_a_credential_is_hidden_in_the_copy_of_a_repr(echo):

@@ -15,9 +15,6 @@ DEFAULTS_PROPERTY = "pgbroker_default_reprs"
 
 _NAMES = ("argsrepr", "kwargsrepr")
 
-_CELERYS_AMQP = "celery.app.amqp:AMQP"
-_OWN_AMQP = "django_pgbroker.contrib.celery.producers:AMQP"
-
 
 def watch_reprs(app: Any) -> None:
     """Make an app note the default reprs of its messages. This doesn't create ``app.amqp``, which is slow to import."""
@@ -28,14 +25,14 @@ def watch_reprs(app: Any) -> None:
 
 
 def _create_amqp(original: Any, app: Any) -> Any:
-    _watch(amqp := symbol_by_name(_OWN_AMQP if original == _CELERYS_AMQP else original)(app=app))
+    _watch(amqp := symbol_by_name(original)(app=app))
     return amqp
 
 
 def _watch(amqp: Any) -> None:
     """A project's own ``as_task_v2()`` may hide values, so its messages get no mark."""
     create = amqp.task_protocols[2]
-    if getattr(create, "__func__", None) is symbol_by_name(_CELERYS_AMQP).as_task_v2:
+    if getattr(create, "__func__", None) is symbol_by_name("celery.app.amqp:AMQP").as_task_v2:
         amqp.task_protocols[2] = partial(_create_message, create)
         if vars(amqp).get("create_task_message") == create:
             amqp.create_task_message = amqp.task_protocols[2]
