@@ -70,7 +70,8 @@ def keep_hidden(given: Mapping[str, Any], former: Any, declared: Collection[str]
     kept = {
         name
         for name, value in given.items()
-        if name in old and shown[name] != old[name] and (is_redacted(value) or value == shown[name])
+        # Not ==, which takes 1 for True.
+        if name in old and shown[name] != old[name] and (is_redacted(value) or repr(value) == repr(shown[name]))
     }
     if _is_task(former):
         # The envelope has the reprs and the task's name, so another one could show the body.

@@ -7,17 +7,18 @@ from typing import Any
 
 import psycopg
 
+from django_pgbroker.domain.payload import count_bytes
 from django_pgbroker.domain.records import AckReport, AttemptResult, ErrorRecord
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.arrays import array_of_booleans, array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.encoding import storable_results
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.personal_data.holds import HOLD_LOCK
-from django_pgbroker.store.transfers import PIECE_CHARACTERS, upload_results
+from django_pgbroker.store.transfers import UPLOAD_BYTES, upload_results
 
 
 def has_large_results(results: Sequence[AttemptResult]) -> bool:
-    return sum([len(each.result) for each in results if each.result]) > PIECE_CHARACTERS
+    return sum([count_bytes(each.result) for each in results if each.result]) > UPLOAD_BYTES
 
 
 def upload_large_results(gateway: Gateway, results: Sequence[AttemptResult], on_piece: Callable[[], None]) -> int:

@@ -225,6 +225,7 @@ cross join lateral (
 -- locks:   none
 -- index:   job_running
 -- The time counts from the worker's last delay if that is later, because the job may not have started before then.
+-- Delays that keep recurring add an hour at most.
 -- In Celery's worker, only Celery enforces the time limits of tasks.
 select id, lease_token, attempt, max_attempts, worker_id,
     (select name from pgbroker.queue where queue.id = job.queue_id),
@@ -238,8 +239,10 @@ from pgbroker.job
 where state = {{ job.running }}
   and started_at < pgbroker.clock() - (timeout_seconds + %(margin)s::float8) * interval '1 second'
   and (
-      (select delayed_at from pgbroker.worker where worker.id = job.worker_id)
-      >= pgbroker.clock() - (timeout_seconds + %(margin)s::float8) * interval '1 second'
+      select least(delayed_at, job.started_at + interval '1 hour')
+          >= pgbroker.clock() - (timeout_seconds + %(margin)s::float8) * interval '1 second'
+      from pgbroker.worker
+      where worker.id = job.worker_id and delayed_at is not null
   ) is not true
   and (
       (select is_celery from pgbroker.worker where worker.id = job.worker_id)

@@ -3,14 +3,15 @@
 Call these first in a transaction, so that no row is locked meanwhile. They call ``on_piece`` after each piece.
 """
 
+import codecs
 from collections.abc import Callable, Collection
 
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import Gateway
 
-#: The most that one statement moves. A character takes up to four bytes.
-PIECE_BYTES = 524_288
-PIECE_CHARACTERS = PIECE_BYTES // 4
+#: The most that one statement moves. An upload has no response until it ends, and an exiting worker waits only briefly.
+DOWNLOAD_BYTES = 524_288
+UPLOAD_BYTES = 131_072
 
 #: The statement ``fetch_arguments`` has the same number.
 _ROWS_PER_PIECE = 32
@@ -20,7 +21,7 @@ def download_arguments(
     gateway: Gateway, job_ids: Collection[int], max_bytes: int, on_piece: Callable[[], None]
 ) -> dict[int, str | None]:
     """Return the arguments of the first jobs, up to the one that takes their size to ``max_bytes``."""
-    params = {"ids": array_of_integers(job_ids), "bytes": max_bytes, "row_bytes": PIECE_BYTES // _ROWS_PER_PIECE}
+    params = {"ids": array_of_integers(job_ids), "bytes": max_bytes, "row_bytes": DOWNLOAD_BYTES // _ROWS_PER_PIECE}
     gateway.send("open_arguments", params)
     received: dict[int, bytearray] = {}
     while True:
@@ -36,11 +37,12 @@ def download_arguments(
 
 def upload_results(gateway: Gateway, text: str, on_piece: Callable[[], None]) -> int:
     """Store the text for ``acknowledge_jobs`` in this transaction, and return the number of its pieces."""
-    starts = range(0, len(text), PIECE_CHARACTERS)
-    for number, start in enumerate(starts, 1):
-        gateway.fetch("upload_results", {"number": number, "piece": text[start : start + PIECE_CHARACTERS]})
+    encoded, number = text.encode(), 0
+    parts = (encoded[start : start + UPLOAD_BYTES] for start in range(0, len(encoded), UPLOAD_BYTES))
+    for number, piece in enumerate(codecs.iterdecode(parts, "utf-8"), 1):
+        gateway.fetch("upload_results", {"number": number, "piece": piece})
         _end_piece(gateway, on_piece)
-    return len(starts)
+    return number
 
 
 def _end_piece(gateway: Gateway, on_piece: Callable[[], None]) -> None:

@@ -1,6 +1,5 @@
 """Keep a worker responsive to its watchdog and to signals while its main loop moves large values piece by piece."""
 
-import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -10,7 +9,14 @@ import psycopg
 from django_pgbroker.runtime.stopping import Stopping
 
 #: The margin for overdue jobs covers shorter delays.
-_SLOW_SECONDS = 2.0
+_DELAY_SECONDS = 10.0
+
+#: A shorter transfer is finished even if the worker should exit.
+_STOP_SECONDS = 2.0
+
+
+class DownloadStopped(Exception):
+    """The worker is shutting down, so it would release the jobs anyway."""
 
 
 @dataclass
@@ -31,16 +37,18 @@ class Transfers:
         self._cycle_started_at = time.monotonic()
 
     def record_download(self) -> None:
-        """A worker that is shutting down would release these jobs anyway."""
-        self._record_piece(self.stopping.drain)
+        if self._record_piece() >= _STOP_SECONDS and self.stopping.drain.is_set():
+            raise DownloadStopped
 
     def record_upload(self) -> None:
         """Only a second signal stops it, because its jobs would run again."""
-        self._record_piece(self.stopping.abort)
+        if self._record_piece() >= _STOP_SECONDS and self.stopping.abort.is_set():
+            raise psycopg.OperationalError("Stopped sending results, because the worker must exit.")
 
-    def _record_piece(self, stop: threading.Event) -> None:
+    def _record_piece(self) -> float:
+        """Return how long the poll cycle has taken so far."""
         self.on_progress()
-        if (now := time.monotonic()) - self._cycle_started_at >= _SLOW_SECONDS:
+        now = time.monotonic()
+        if now - self._cycle_started_at >= _DELAY_SECONDS:
             self._delayed_at = now
-            if stop.is_set():
-                raise psycopg.OperationalError("Stopped a slow transfer, because the worker is exiting.")
+        return now - self._cycle_started_at

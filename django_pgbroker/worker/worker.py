@@ -569,7 +569,7 @@ class Worker:
 
     def _recover(self, session: Session, error: Exception) -> None:
         self._found = []  # recover_commit() releases these claims.
-        self._dispatcher.stop_prefetching()
+        self._dispatcher.limit_next_claim()
         self._keeper.record_outage()
         self._wait_for_database(error)
         self._wake(session, Wake())  # Notifications were discarded during the wait.

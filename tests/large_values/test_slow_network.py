@@ -14,10 +14,12 @@ from django_pgbroker.store import claim as store
 from django_pgbroker.store import sessions
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.leases import find_overdue_jobs
-from django_pgbroker.store.transfers import PIECE_BYTES
+from django_pgbroker.store.transfers import DOWNLOAD_BYTES, UPLOAD_BYTES
 from django_pgbroker.testing import run_jobs
 from django_pgbroker.worker import connections as worker_connections
 from django_pgbroker.worker import transfers
+from django_pgbroker.worker import worker as worker_module
+from django_pgbroker.worker.cycle import run_cycle_safely
 from django_pgbroker.worker.fetching import fetcher
 from django_pgbroker.worker.handlers import parent_results
 from django_pgbroker.worker.health import LOOP_LIMIT_SECONDS
@@ -71,15 +73,36 @@ def short_limits(monkeypatch):
     monkeypatch.setattr(sessions, "FROZEN_SECONDS", 2.0)
 
 
-@pytest.mark.slow
-@pytest.mark.usefixtures("short_limits")
 @pytest.mark.expects_errors(*CONNECTION_ERRORS)
-def test_jobs_still_run_if_a_prefetch_is_too_large_for_the_network(declare, slow_down, start, rows):
-    declare("tests.work")(lambda text: None).enqueue_many([{"text": make_random(8_000)}] * 400)
-    slow_down(400_000)
-    start(concurrency=20)
+@pytest.mark.parametrize("options", [{}, {"chunk": 1_000, "arguments": dict}], ids=["prefetch", "chunk"])
+def test_jobs_still_run_if_a_claim_is_too_large_for_the_network(declare, run_until_empty, monkeypatch, options):
+    def time_out(session, results, polls, *more):
+        if any(poll.batch > 100 for poll in polls):
+            raise psycopg.errors.QueryCanceled
+        return run_cycle_safely(session, results, polls, *more)
 
-    wait_until(lambda: rows.one("select count(*) from pgbroker.archived_job") >= 40, "a second batch finishes")
+    monkeypatch.setattr(worker_module, "run_cycle_safely", time_out)
+    monkeypatch.setattr(fetcher.Fetcher, "_jobs_per_second", 100_000.0)
+    declare("tests.work", **options)(lambda jobs=None: None).enqueue_many([{}] * 150)
+
+    run_until_empty()
+
+    assert ArchivedJob.objects.filter(state=JobState.COMPLETED, attempt=1).count() == 150
+
+
+@pytest.mark.parametrize("character", ["x", "\N{SNAKE}"])
+def test_no_statement_uploads_more_than_a_piece(declare, run_until_empty, monkeypatch, character):
+    def measure(gateway, name, params=None):
+        sizes.extend(len(each.encode()) for each in (params or {}).values() if isinstance(each, str))
+        return send(gateway, name, params)
+
+    send, sizes = Gateway.send, []
+    monkeypatch.setattr(Gateway, "send", measure)
+    declare("tests.work")(lambda count: character * count).enqueue_many([{"count": 100_000}, {"count": 300_000}])
+
+    run_until_empty(concurrency=1)
+
+    assert UPLOAD_BYTES - 4 < max(sizes) < UPLOAD_BYTES + 4
 
 
 @pytest.mark.slow
@@ -145,10 +168,11 @@ def test_a_transfer_leaves_nothing_behind_in_a_tests_transaction(db, declare):
 @pytest.fixture
 def slow_pieces(monkeypatch):
     """Every transfer counts as slow."""
-    monkeypatch.setattr(transfers, "_SLOW_SECONDS", 0.0)
+    monkeypatch.setattr(transfers, "_DELAY_SECONDS", 0.0)
+    monkeypatch.setattr(transfers, "_STOP_SECONDS", 0.0)
 
 
-@pytest.mark.parametrize("size", [16_384, PIECE_BYTES, 2 * PIECE_BYTES])
+@pytest.mark.parametrize("size", [16_384, UPLOAD_BYTES, DOWNLOAD_BYTES])
 @pytest.mark.parametrize("character", ["x", "\\", "é", "\N{SNAKE}"])
 def test_values_that_end_near_the_end_of_a_piece_arrive_whole(declare, run_until_empty, size, character):
     count = (size - len('{"text": ""}')) // len(json.dumps(character, ensure_ascii=False).encode()[1:-1])
@@ -172,7 +196,7 @@ def test_between_pieces_the_worker_is_alive_and_locks_no_row(declare, start, row
 
     fetch, seen, workers = Gateway.fetch, [], []
     monkeypatch.setattr(Gateway, "fetch", observe)
-    declare("tests.echo", keep="failures")(lambda text: text).enqueue("x" * 3 * PIECE_BYTES)
+    declare("tests.echo", keep="failures")(lambda text: text).enqueue("x" * 3 * DOWNLOAD_BYTES)
 
     workers.append(start(until_empty=True))
     workers[0].join()
@@ -192,21 +216,29 @@ def test_a_job_is_overdue_only_long_after_its_workers_last_slow_transfer(declare
     gateway.connection.execute("update pgbroker.job set started_at = now() - interval '1 hour'")
 
     assert find_overdue_jobs(gateway, 10, 40) == []
+    gateway.connection.execute("update pgbroker.job set started_at = now() - interval '2 hours'")
+    assert find_overdue_jobs(gateway, 10, 40), "recurring delays don't add up without end"
+    gateway.connection.execute("update pgbroker.job set started_at = now() - interval '1 hour'")
     worker.session.transfers._delayed_at -= 3_000
     wait_until(lambda: find_overdue_jobs(gateway, 10, 40), "it is overdue")
 
 
 @pytest.mark.usefixtures("slow_pieces")
-@pytest.mark.expects_errors(*CONNECTION_ERRORS, "job.left_behind")
 @pytest.mark.parametrize(
     ("name", "request_name", "state", "calls"),
     [
         ("fetch_arguments", "request_drain", JobState.PENDING, 0),
         ("upload_results", "request_drain", JobState.COMPLETED, 1),
-        ("upload_results", "request_abort", JobState.RUNNING, 1),
+        pytest.param(
+            "upload_results",
+            "request_abort",
+            JobState.RUNNING,
+            1,
+            marks=pytest.mark.expects_errors(*CONNECTION_ERRORS, "job.left_behind"),
+        ),
     ],
 )
-def test_a_signal_during_a_slow_transfer(declare, start, monkeypatch, *, name, request_name, state, calls):
+def test_a_signal_during_a_slow_transfer(declare, start, monkeypatch, caplog, *, name, request_name, state, calls):
     def signal(gateway, sent, params=None):
         if sent == name:
             wait_until(lambda: workers, "the test has the worker")
@@ -215,13 +247,15 @@ def test_a_signal_during_a_slow_transfer(declare, start, monkeypatch, *, name, r
 
     fetch, called, workers = Gateway.fetch, [], []
     monkeypatch.setattr(Gateway, "fetch", signal)
-    handle = declare("tests.echo")(lambda text: called.append(1) or text).enqueue("x" * 3 * PIECE_BYTES)
+    handle = declare("tests.echo")(lambda text: called.append(1) or text).enqueue("x" * 3 * DOWNLOAD_BYTES)
 
     workers.append(start())
     workers[0].join()
 
     found = Job.objects.filter(id=handle.id).first() or ArchivedJob.objects.get()
     assert (found.state, found.attempt, len(called)) == (state, calls, calls)
+    events = {getattr(each, "event", None) for each in caplog.records}
+    assert ("worker.database_lost" in events) == (request_name == "request_abort")
 
 
 def test_a_jobs_statement_timeout_does_not_apply_to_reading_results(declare, run_until_empty, monkeypatch):

@@ -236,17 +236,19 @@ def test_a_session_of_the_project_is_spared_if_it_inherits_our_name(gateway, row
         assert FrozenSessionTerminator().tick(gateway, 10).moved == 0
 
 
-def test_a_worker_that_freezes_in_a_poll_cycle_is_terminated(gateway, rows, monkeypatch):
+@pytest.mark.parametrize("is_pooled", [False, True], ids=["after a statement", "after a pooled begin"])
+def test_a_worker_that_freezes_in_a_poll_cycle_is_terminated(gateway, rows, monkeypatch, settings, is_pooled):
     monkeypatch.setattr(sessions, "FROZEN_SECONDS", 0.0)
+    settings.PGBROKER = {"TRANSACTION_POOLER": is_pooled}
     frozen = open_gateway("default", "worker a")
-    waiting = "select wait_event = 'ClientRead' from pg_stat_activity where pid = %s"
+    session = f"from pg_stat_activity where pid = {frozen.connection.info.backend_pid}"
     with closing(frozen.connection), pytest.raises(psycopg.OperationalError), frozen.pipelined_transaction():  # noqa: PT012
-        frozen.fetch("read_clock")
-        wait_until(lambda: rows.one(waiting, frozen.process_id), "it waits for its client")
-        assert FrozenSessionTerminator().tick(gateway, 10).moved == 1
-        wait_until(
-            lambda: not rows.one("select count(*) from pg_stat_activity where pid = %s", frozen.process_id), "it ends"
-        )
+        if not is_pooled:
+            frozen.send("read_clock")
+        frozen.connection.pgconn.flush()
+        wait_until(lambda: rows.one(f"select state = 'active' and query ~ 'select' {session}"), "it has arrived")
+        wait_until(lambda: FrozenSessionTerminator().tick(gateway, 10).moved, "it is terminated", seconds=20)
+        wait_until(lambda: not rows.one(f"select count(*) {session}"), "it ends")
 
 
 def test_only_internal_sessions_idle_in_transaction_are_terminated(gateway, rows, monkeypatch):

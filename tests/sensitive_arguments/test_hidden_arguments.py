@@ -37,6 +37,7 @@ from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.models import ArchivedJob, AuditEntry, ErrorGroup, Execution, Job, JobLog, JobPayload, Limit
 from django_pgbroker.operations.actions.reveal import reveal_job
 from django_pgbroker.runtime import hidden_arguments
+from django_pgbroker.runtime.hidden_arguments import keep_hidden
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.signals import job_cancelled, job_dead
 from django_pgbroker.testing import run_jobs
@@ -693,3 +694,12 @@ def test_a_credential_in_a_result_is_not_shown(admin_client):
     assert MARKER not in admin_client.get(detail_url("job", handle.id), follow=True).text
     assert MARKER not in command("jobs", "show", handle.id)
     assert handle.result() == {"access_token": MARKER}
+
+
+@pytest.mark.parametrize("edited", [True, 1.0, 1])
+def test_an_edit_beside_a_credential_can_change_only_a_type(edited):
+    former = {"options": {"password": "secret", "retries": 1}}
+
+    kept = keep_hidden({"options": {"password": "[redacted]", "retries": edited}}, former, ())
+
+    assert repr(kept) == repr({"options": {"password": "secret", "retries": edited}})

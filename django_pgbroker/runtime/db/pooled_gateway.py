@@ -8,6 +8,7 @@ from psycopg import sql
 
 from django_pgbroker.runtime.db.poolers import Pooler
 from django_pgbroker.store.gateway import Gateway, Params, Row
+from django_pgbroker.store.statement import ON_PRIMARY
 
 #: The database or another client of the pool may have set a different default level.
 _BEGIN = sql.SQL("begin isolation level read committed")
@@ -79,8 +80,8 @@ class PooledGateway(ProxiedGateway):
         self.connection.execute("select 1", prepare=False)
 
     def _begin(self) -> None:
-        self.connection.execute(_BEGIN)
-        self.connection.execute(self._settings)
+        for each in (_BEGIN, self._settings):  # Maintenance recognizes a frozen pipeline of ours by this prefix.
+            self.connection.execute(sql.SQL(ON_PRIMARY) + each)
 
     @contextmanager
     def _tracking_transaction(self) -> Iterator[None]:

@@ -13,17 +13,19 @@ from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter
 
 from django_pgbroker.domain.attempt_results import release
-from django_pgbroker.domain.batches import BATCH_BYTES
+from django_pgbroker.domain.batches import BATCH_BYTES, SMALL_BYTES
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.store.claim import load_large_arguments
+from django_pgbroker.store.transfers import DOWNLOAD_BYTES
 from django_pgbroker.worker.claim_stats import ClaimStats
 from django_pgbroker.worker.claims import InFlightJobs, release_waiting
 from django_pgbroker.worker.cycle import PollResult
 from django_pgbroker.worker.fetching.poller import ANY_NUMBER, Batch, Poll, QueuePoller
 from django_pgbroker.worker.pools.base import Pool, Pools
 from django_pgbroker.worker.session import Session
+from django_pgbroker.worker.transfers import DownloadStopped
 
 #: Prefetch this much handler time: hundreds of fast jobs, and no slow ones.
 _PREFETCH_SECONDS = 0.1
@@ -318,10 +320,10 @@ class Dispatcher:
         feeder.fetcher.resize(capacity)
         return capacity
 
-    def stop_prefetching(self) -> None:
+    def limit_next_claim(self) -> None:
         """Call this after a failed poll cycle. Its claim may have been too large for the network."""
         for feeder in self._feeders.values():
-            feeder.fetcher.forget_rate()
+            feeder.fetcher.max_by_arguments = min(feeder.fetcher.max_by_arguments, DOWNLOAD_BYTES // SMALL_BYTES)
 
     def seconds_to_next_claim(self, now: float) -> float:
         """Return the time until the next poll of a pool that has room. The polls of a full pool can be overdue."""
@@ -424,6 +426,8 @@ class Dispatcher:
                 loaded = load_large_arguments(
                     self._session.gateway, claims, room, self._session.transfers.record_download
                 )
+        except DownloadStopped:
+            loaded = []
         except BaseException:
             self._in_flight.accept(map(release, claims))
             raise
