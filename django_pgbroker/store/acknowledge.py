@@ -7,24 +7,17 @@ from typing import Any
 
 import psycopg
 
-from django_pgbroker.domain.payload import count_bytes
 from django_pgbroker.domain.records import AckReport, AttemptResult, ErrorRecord
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.arrays import array_of_booleans, array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.encoding import storable_results
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.personal_data.holds import HOLD_LOCK
-from django_pgbroker.store.transfers import UPLOAD_BYTES, upload_results
-
-
-def has_large_results(results: Sequence[AttemptResult]) -> bool:
-    return sum([count_bytes(each.result) for each in results if each.result]) > UPLOAD_BYTES
+from django_pgbroker.store.transfers import upload_results
 
 
 def upload_large_results(gateway: Gateway, results: Sequence[AttemptResult], on_piece: Callable[[], None]) -> int:
-    """Call this first in a transaction. Return the ``pieces`` for ``send_acknowledge_jobs()``, which can be 0."""
-    if not has_large_results(results):
-        return 0
+    """Call this first in a transaction. Return the ``pieces`` for ``send_acknowledge_jobs()``."""
     ordered = sorted(storable_results(gateway.connection, results), key=itemgetter(0))
     return upload_results(gateway, array_of_texts(each.result for each in ordered), on_piece)
 

@@ -18,7 +18,6 @@ from django_pgbroker.store.acknowledge import (
     send_acknowledge_jobs,
     send_acknowledge_successes,
     send_lock_outcomes,
-    upload_large_results,
 )
 from django_pgbroker.store.atomic_jobs import send_count_completed_jobs
 from django_pgbroker.store.claim import (
@@ -260,7 +259,7 @@ def _send_outcomes(
 ) -> tuple[list[psycopg.Cursor[Any]], psycopg.Cursor[Any] | None, bool]:
     """Return the cursors of the acknowledgements and of the progress, and whether there are tokens to return."""
     gateway, omitting = session.gateway, session.directory.omitting_successes
-    pieces = upload_large_results(gateway, results, session.transfers.record_upload)
+    pieces = session.transfers.upload(gateway, results)
     successes, others = _split_successes(results) if is_optimistic and not pieces else ((), results)
     timeouts, unstarted = list_retried_timeouts(others), list_refundable(others)
     if results and (omitting or reports or timeouts or unstarted):

@@ -1,18 +1,26 @@
-"""Keep a worker responsive to its watchdog and to signals while its main loop moves large values piece by piece."""
+"""Decide when results go in pieces, and keep the worker responsive to its watchdog and to signals between pieces."""
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 import psycopg
 
+from django_pgbroker.domain.payload import count_bytes
+from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.runtime.stopping import Stopping
+from django_pgbroker.store.acknowledge import upload_large_results
+from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.transfers import UPLOAD_BYTES
 
 #: The margin for overdue jobs covers shorter delays.
 _DELAY_SECONDS = 10.0
 
 #: A shorter transfer is finished even if the worker should exit.
 _STOP_SECONDS = 2.0
+
+#: If a fast network suddenly slows down, this much still arrives before the watchdog ends the worker.
+_MAX_WHOLE_BYTES = 4 * 1_048_576
 
 
 class DownloadStopped(Exception):
@@ -27,6 +35,8 @@ class Transfers:
     on_progress: Callable[[], None] = lambda: None
     _cycle_started_at: float = field(default_factory=time.monotonic)
     _delayed_at: float | None = None
+    #: Pieces cost a third of the throughput, so results go whole if the last upload carried that much in a second.
+    _whole_bytes: float = UPLOAD_BYTES
 
     @property
     def seconds_since_delay(self) -> float | None:
@@ -36,11 +46,27 @@ class Transfers:
     def start_cycle(self) -> None:
         self._cycle_started_at = time.monotonic()
 
+    def needs_pieces(self, results: Sequence[AttemptResult]) -> bool:
+        return sum([count_bytes(each.result) for each in results if each.result]) > self._whole_bytes
+
+    def upload(self, gateway: Gateway, results: Sequence[AttemptResult]) -> int:
+        """Call this first in a transaction. Return the number of pieces, or 0 if the results can be sent whole."""
+        if not self.needs_pieces(results):
+            return 0
+        started_at = time.monotonic()
+        pieces = upload_large_results(gateway, results, self._record_upload)
+        seconds = max(time.monotonic() - started_at, 0.001)  # A project's test can stop the clock.
+        self._whole_bytes = min(max((pieces - 1) * UPLOAD_BYTES / seconds, UPLOAD_BYTES), _MAX_WHOLE_BYTES)
+        return pieces
+
+    def forget_speed(self) -> None:
+        self._whole_bytes = UPLOAD_BYTES
+
     def record_download(self) -> None:
         if self._record_piece() >= _STOP_SECONDS and self.stopping.drain.is_set():
             raise DownloadStopped
 
-    def record_upload(self) -> None:
+    def _record_upload(self) -> None:
         """Only a second signal stops it, because its jobs would run again."""
         if self._record_piece() >= _STOP_SECONDS and self.stopping.abort.is_set():
             raise psycopg.OperationalError("Stopped sending results, because the worker must exit.")

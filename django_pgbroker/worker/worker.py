@@ -18,7 +18,6 @@ from django_pgbroker.runtime.db.notifier import notify_workers
 from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
 from django_pgbroker.runtime.signal_sender import SignalCall, flush_signals, send_later
 from django_pgbroker.runtime.stopping import Stopping
-from django_pgbroker.store.acknowledge import has_large_results
 from django_pgbroker.store.errors import is_read_only
 from django_pgbroker.worker.breakers import BreakerReporter
 from django_pgbroker.worker.claims import release_waiting
@@ -393,8 +392,8 @@ class Worker:
         reports = self._state.progress.take(results)
         recorded: list[tuple[AttemptResult, ClaimedJob]] = []
         try:
-            if not results or (self._found and has_large_results(results)):  # Until then, nothing renews their leases.
-                self._dispatch_claims()
+            if not results or (self._found and session.transfers.needs_pieces(results)):
+                self._dispatch_claims()  # Until then, nothing renews their leases.
             holders = self._state.in_flight.key_holders(results)
             session.expect_limited_jobs({claim.queue_id for claim in holders}, time.monotonic())
             if results or self._state.in_flight.has_recorded:
@@ -570,6 +569,7 @@ class Worker:
     def _recover(self, session: Session, error: Exception) -> None:
         self._found = []  # recover_commit() releases these claims.
         self._dispatcher.limit_next_claim()
+        session.transfers.forget_speed()
         self._keeper.record_outage()
         self._wait_for_database(error)
         self._wake(session, Wake())  # Notifications were discarded during the wait.

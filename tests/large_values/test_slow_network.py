@@ -2,7 +2,9 @@
 
 import json
 from contextlib import closing
+from types import SimpleNamespace
 
+import freezegun
 import psycopg
 import pytest
 from django.db import connection
@@ -90,15 +92,51 @@ def test_jobs_still_run_if_a_claim_is_too_large_for_the_network(declare, run_unt
     assert ArchivedJob.objects.filter(state=JobState.COMPLETED, attempt=1).count() == 150
 
 
+@pytest.fixture
+def slow_clock(monkeypatch):
+    """Each uploaded piece seems to take ``seconds``, and nothing else takes any time."""
+
+    def take_time(gateway, name, params=None):
+        clock.pieces += name == "upload_results"
+        return fetch(gateway, name, params)
+
+    clock, fetch = SimpleNamespace(seconds=1.0, pieces=0, monotonic=lambda: clock.pieces * clock.seconds), Gateway.fetch
+    monkeypatch.setattr(transfers, "time", clock)
+    monkeypatch.setattr(Gateway, "fetch", take_time)
+    return clock
+
+
+@pytest.mark.expects_errors(*CONNECTION_ERRORS)
+def test_results_go_whole_on_a_fast_network_until_a_cycle_fails(declare, start, slow_clock, monkeypatch):
+    def count_pieces():
+        before, handle = slow_clock.pieces, work.enqueue()
+        assert len(handle.wait(60)) == 300_000
+        return slow_clock.pieces - before
+
+    def fail_once(session, results, *more):
+        if not results:
+            return run_cycle_safely(session, results, *more)
+        monkeypatch.setattr(worker_module, "run_cycle_safely", run_cycle_safely)
+        raise psycopg.errors.QueryCanceled
+
+    slow_clock.seconds, work = 0.001, declare("tests.work")(lambda: "x" * 300_000)
+    start()
+
+    assert [count_pieces(), count_pieces()] == [3, 0]
+    monkeypatch.setattr(worker_module, "run_cycle_safely", fail_once)
+    assert count_pieces() == 3
+
+
+@pytest.mark.usefixtures("slow_clock")
 @pytest.mark.parametrize("character", ["x", "\N{SNAKE}"])
-def test_no_statement_uploads_more_than_a_piece(declare, run_until_empty, monkeypatch, character):
+def test_no_statement_uploads_more_than_a_piece_on_a_slow_network(declare, run_until_empty, monkeypatch, character):
     def measure(gateway, name, params=None):
         sizes.extend(len(each.encode()) for each in (params or {}).values() if isinstance(each, str))
         return send(gateway, name, params)
 
     send, sizes = Gateway.send, []
     monkeypatch.setattr(Gateway, "send", measure)
-    declare("tests.work")(lambda count: character * count).enqueue_many([{"count": 100_000}, {"count": 300_000}])
+    declare("tests.work")(lambda count: character * count).enqueue_many([{"count": 100_000}, {"count": 300_000}] * 2)
 
     run_until_empty(concurrency=1)
 
@@ -156,7 +194,7 @@ def test_a_failed_load_releases_the_claims_of_all_queues(declare, run_until_empt
 
 def test_a_transfer_leaves_nothing_behind_in_a_tests_transaction(db, declare):
     echo = declare("tests.work")(lambda text: text or None)
-    with closing(connection.cursor()) as cursor:
+    with closing(connection.cursor()) as cursor, freezegun.freeze_time():
         cursor.execute("set local statement_timeout = '77s'")
         for size in (1_000_000, 300_000, 0):
             handle = echo.enqueue("x" * size)
@@ -172,6 +210,7 @@ def slow_pieces(monkeypatch):
     monkeypatch.setattr(transfers, "_STOP_SECONDS", 0.0)
 
 
+@pytest.mark.usefixtures("slow_clock")
 @pytest.mark.parametrize("size", [16_384, UPLOAD_BYTES, DOWNLOAD_BYTES])
 @pytest.mark.parametrize("character", ["x", "\\", "é", "\N{SNAKE}"])
 def test_values_that_end_near_the_end_of_a_piece_arrive_whole(declare, run_until_empty, size, character):
