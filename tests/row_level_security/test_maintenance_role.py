@@ -56,7 +56,7 @@ def test_it_can_run_every_statement_of_the_reaper_and_retention(roles):
     names = list_reachable_statements("pgbroker_reaper", "pgbroker_retention") | {"find_job_history"}
     denied = set()
     with roles.connect("maintenance") as client:
-        for name in names:
+        for name in names - {"fetch_arguments", "close_arguments"}:  # These have no plan.
             try:
                 client.execute("explain " + re.sub(r"%\(\w+\)s", "null", statement(name).text), {})
             except psycopg.errors.InsufficientPrivilege:
