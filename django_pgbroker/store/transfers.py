@@ -47,5 +47,4 @@ def upload_results(gateway: Gateway, text: str, on_piece: Callable[[], None]) ->
 
 def _end_piece(gateway: Gateway, on_piece: Callable[[], None]) -> None:
     on_piece()
-    if gateway.connection.info.server_version >= 170_000:
-        gateway.send("restart_transaction_timeout")
+    gateway.send("restart_transaction_timeout")

@@ -69,12 +69,13 @@ select set_config('pgbroker.results_' || %(number)s::bigint, %(piece)s::text, tr
 
 
 -- name: restart_transaction_timeout
--- purpose: start transaction_timeout again, which is new in PostgreSQL 17
+-- purpose: start transaction_timeout again
 -- params:
--- returns: two rows
+-- returns: two rows, or none before PostgreSQL 17, which lacks the setting
 -- moves:
 -- locks:   none
 -- index:
 -- Only zero stops the timer of a transaction that has begun.
 select set_config('transaction_timeout', value, true)
-from unnest(array['0', current_setting('transaction_timeout')]) as value;
+from unnest(array['0', current_setting('transaction_timeout', true)]) as value
+where current_setting('transaction_timeout', true) is not null;
