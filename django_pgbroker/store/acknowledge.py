@@ -19,7 +19,8 @@ from django_pgbroker.store.transfers import upload_results
 def upload_large_results(gateway: Gateway, results: Sequence[AttemptResult], on_piece: Callable[[], None]) -> int:
     """Call this first in a transaction. Return the ``pieces`` for ``send_acknowledge_jobs()``."""
     ordered = sorted(storable_results(gateway.connection, results), key=itemgetter(0))
-    return upload_results(gateway, array_of_texts(each.result for each in ordered), on_piece)
+    texts = [each.result for each in ordered] + _encode_errors([each.error for each in ordered])
+    return upload_results(gateway, array_of_texts(texts), on_piece)
 
 
 def send_acknowledge_jobs(
@@ -46,7 +47,7 @@ def send_acknowledge_jobs(
             "run_microseconds": array_of_integers(run_microseconds),
             "results": None if pieces else array_of_texts(_unless_null(return_values)),
             "pieces": pieces,
-            "errors": array_of_texts([error and _encode_error(error) for error in _unless_null(errors)]),
+            "errors": None if pieces else array_of_texts(_encode_errors(errors)),
             "reasons": array_of_texts(_unless_null(reasons)),
             "causes": array_of_integers(causes if min(next_states) < JobState.COMPLETED or any(causes) else ()),
             "lapsed": only_expired,
@@ -132,6 +133,10 @@ def acknowledge_jobs(
         psycopg.DataError: A result contains data that PostgreSQL can't store. Nothing was recorded.
     """
     return read_ack_report(send_acknowledge_jobs(gateway, results, only_expired=only_expired, spared=spared))
+
+
+def _encode_errors(errors: Sequence[ErrorRecord | None]) -> list[str | None]:
+    return [_encode_error(error) if error else None for error in _unless_null(errors)]
 
 
 def _encode_error(error: ErrorRecord) -> str:

@@ -13,13 +13,20 @@ id not in (select unnest({{ passed('pgbroker.without_history', bigint[]) }}))
 and lease_token not in (select unnest({{ passed('pgbroker.skipped_tokens', bigint[]) }}))
 
 
+-- fragment: attempt_error
+-- The error of the job "id" in acknowledge_jobs.
+(coalesce(
+    %(errors)s::text[], (select results_and_errors[cardinality(%(ids)s::bigint[]) + 1:] from uploaded)
+))[width_bucket(id, %(ids)s::bigint[])]::jsonb
+
+
 -- name: acknowledge_jobs
 -- purpose: record the results of claimed jobs, guarded by their tokens: write the history and statistics, and archive
 --          or requeue each job
 -- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[], outcomes smallint[],
---          next_states smallint[], delays float8[] (seconds), run_microseconds bigint[], results text[] (JSON,
---          or null after upload_results), errors text[] (JSON: class, message, traceback, fingerprint),
---          reasons text[], causes smallint[]; pieces bigint (of upload_results),
+--          next_states smallint[], delays float8[] (seconds), run_microseconds bigint[], results text[] (JSON),
+--          errors text[] (JSON: class, message, traceback, fingerprint), reasons text[], causes smallint[];
+--          pieces bigint (of upload_results, if results and errors are null),
 --          lapsed boolean (only expired leases), spared bigint[] (lost jobs that keep their attempt and their place in the queue)
 -- returns: only the jobs that need attention: id and 'busy' (still claimed, but locked), 'stale' (the claim has ended),
 --          or 'cancelled' (instead of requeued)
@@ -33,7 +40,12 @@ and lease_token not in (select unnest({{ passed('pgbroker.skipped_tokens', bigin
 -- Run group deltas and dependency updates are only appended here, and processed later.
 -- Progress moves to the archive, where a completed job is at its total. A dead letter keeps its steps, so that a
 -- redrive can resume.
-with locked as materialized (
+with uploaded (results_and_errors) as materialized (
+    select nullif(array_to_string(
+        array(select current_setting('pgbroker.results_' || number) from generate_series(1, %(pieces)s::bigint) as number), ''
+    ), '')::text[]
+),
+locked as materialized (
     select
         ctid as row_version, {{ kept_job_columns }}, worker_id, lease_token, leased_at,
         {{ has_history }} as has_history,
@@ -48,7 +60,7 @@ with locked as materialized (
             else (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])]
         end as next_state,
         (%(run_microseconds)s::bigint[])[width_bucket(id, %(ids)s::bigint[])] as run_microseconds,
-        (%(errors)s::text[])[width_bucket(id, %(ids)s::bigint[])]::jsonb as error
+        {{ attempt_error }} as error
     from pgbroker.job
     where {{ can_acknowledge }}
       and (not %(lapsed)s::boolean or lease_expires_at < pgbroker.clock())
@@ -146,12 +158,7 @@ archive as (
             deaths + (outcome = {{ outcome.lost }} and is_charged)::int as deaths,
             least(interruptions + (outcome = {{ outcome.interrupted }})::int, 32767) as interruptions,
             {{ archived_progress(next_state) }} as progress,
-            (coalesce(%(results)s::text[], (
-                select array_to_string(
-                    array(select current_setting('pgbroker.results_' || number) from generate_series(1, %(pieces)s::bigint) as number),
-                    ''
-                )::text[]
-            )))[position]::jsonb as result,
+            (coalesce(%(results)s::text[], (select results_and_errors from uploaded)))[position]::jsonb as result,
             (error ->> 'fingerprint')::bigint as fingerprint,
             error ->> 'class' as error_class,
             error ->> 'message' as error_message,
@@ -201,7 +208,7 @@ returned as (
         end,
         parked_reason = case when (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ job.parked }} then {{ parked.quarantine }} end,
         parked_on = case when (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ job.parked }} then
-            -((%(errors)s::text[])[width_bucket(id, %(ids)s::bigint[])]::jsonb ->> 'fingerprint')::bigint
+            -({{ attempt_error }} ->> 'fingerprint')::bigint
         end,
         available_at = case
             when (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] in ({{ outcome.released }}, {{ outcome.interrupted }}) then available_at

@@ -22,7 +22,8 @@ _TRIES = 5
 #: After an error, logs are dropped for this long, so that a locked or full table doesn't slow the worker down.
 _PAUSE_SECONDS = 60.0
 
-_STATEMENT_CHARACTERS = 1_000_000
+#: A slow network must carry a statement within the usual time limits.
+_STATEMENT_CHARACTERS = 100_000
 
 
 class _Log:
@@ -121,7 +122,7 @@ class LogBuffer:
                 else:
                     del self._logs[key]
 
-    def save(self, gateway: Gateway, *, is_last: bool = False) -> None:
+    def save(self, gateway: Gateway, *, is_last: bool = False, on_batch: Callable[[], None] = lambda: None) -> None:
         """Save the logs of finished attempts at once, and those of long attempts once per interval.
 
         Raises:
@@ -138,6 +139,7 @@ class LogBuffer:
         for batch in _split([log for log in logs if log.has_unsaved and self._is_kept(log)]):
             if now >= self._paused_until:
                 self._save_batch(gateway, batch)
+                on_batch()
         if is_due:
             self._next_save_at = time.monotonic() + _INTERVAL_SECONDS
         for log in logs:

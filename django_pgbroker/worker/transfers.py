@@ -1,4 +1,4 @@
-"""Decide when results go in pieces, and keep the worker responsive to its watchdog and to signals between pieces."""
+"""Decide when outcomes go in pieces, and keep the worker responsive to its watchdog and to signals between pieces."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -19,8 +19,11 @@ _DELAY_SECONDS = 10.0
 #: A shorter transfer is finished even if the worker should exit.
 _STOP_SECONDS = 2.0
 
-#: If a fast network suddenly slows down, this much still arrives before the watchdog ends the worker.
-_MAX_WHOLE_BYTES = 4 * 1_048_576
+#: Pieces cost round trips, so outcomes up to this size are first tried whole. The slowest network needs five seconds.
+_WHOLE_BYTES = 4 * UPLOAD_BYTES
+
+#: After this long, the previous cycle's claims start without waiting for the upload to end.
+_PAUSE_SECONDS = 0.25
 
 
 class DownloadStopped(Exception):
@@ -33,10 +36,11 @@ class Transfers:
 
     stopping: Stopping = field(default_factory=Stopping)
     on_progress: Callable[[], None] = lambda: None
+    #: Called between the pieces of a slow upload. It must not use the session.
+    on_slow_upload: Callable[[], None] = lambda: None
     _cycle_started_at: float = field(default_factory=time.monotonic)
     _delayed_at: float | None = None
-    #: Pieces cost a third of the throughput, so results go whole if the last upload carried that much in a second.
-    _whole_bytes: float = UPLOAD_BYTES
+    _whole_bytes: int = _WHOLE_BYTES
 
     @property
     def seconds_since_delay(self) -> float | None:
@@ -47,28 +51,31 @@ class Transfers:
         self._cycle_started_at = time.monotonic()
 
     def needs_pieces(self, results: Sequence[AttemptResult]) -> bool:
-        return sum([count_bytes(each.result) for each in results if each.result]) > self._whole_bytes
+        texts = [each.result for each in results if each.result]
+        texts += [each.error.message + (each.error.traceback or "") for each in results if each.error]
+        return sum(map(count_bytes, texts)) > self._whole_bytes
 
     def upload(self, gateway: Gateway, results: Sequence[AttemptResult]) -> int:
         """Call this first in a transaction. Return the number of pieces, or 0 if the results can be sent whole."""
         if not self.needs_pieces(results):
             return 0
-        started_at = time.monotonic()
-        pieces = upload_large_results(gateway, results, self._record_upload)
-        seconds = max(time.monotonic() - started_at, 0.001)  # A project's test can stop the clock.
-        self._whole_bytes = min(max((pieces - 1) * UPLOAD_BYTES / seconds, UPLOAD_BYTES), _MAX_WHOLE_BYTES)
-        return pieces
+        self._whole_bytes = _WHOLE_BYTES
+        return upload_large_results(gateway, results, self.record_upload)
 
-    def forget_speed(self) -> None:
-        self._whole_bytes = UPLOAD_BYTES
+    def limit_next_upload(self) -> None:
+        """Call this after a failed poll cycle. Its outcomes may have been too large for the network."""
+        self._whole_bytes = UPLOAD_BYTES // 4  # Escaping can make them four times as long.
 
     def record_download(self) -> None:
         if self._record_piece() >= _STOP_SECONDS and self.stopping.drain.is_set():
             raise DownloadStopped
 
-    def _record_upload(self) -> None:
+    def record_upload(self) -> None:
         """Only a second signal stops it, because its jobs would run again."""
-        if self._record_piece() >= _STOP_SECONDS and self.stopping.abort.is_set():
+        seconds = self._record_piece()
+        if seconds >= _PAUSE_SECONDS:
+            self.on_slow_upload()
+        if seconds >= _STOP_SECONDS and self.stopping.abort.is_set():
             raise psycopg.OperationalError("Stopped sending results, because the worker must exit.")
 
     def _record_piece(self) -> float:

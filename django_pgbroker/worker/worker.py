@@ -177,7 +177,7 @@ class Worker:
         """Create the components that need a session, and start their threads and child processes."""
         settings, state = self.options.settings, self._state
         self.session = session
-        session.transfers = Transfers(self.stopping, self.health.record_iteration)
+        session.transfers = Transfers(self.stopping, self.health.record_iteration, self._dispatch_small_claims)
         state.attach(session.directory)
         self._keeper = keeper = LeaseKeeper(session, state, self._after_heartbeat)
         link = WorkerLink(session, state, keeper)
@@ -338,7 +338,7 @@ class Worker:
                 pause.begin()
             if self._keeper.should_give_up(is_running=bool(self._pools.running_ids())):
                 self.stopping.request_drain()
-            self._state.logs.save(session.gateway)
+            self._state.logs.save(session.gateway, on_batch=session.transfers.record_upload)
             self._sync_breakers(self._found)
             self._apply_options(session)
             if self._is_queue_check_due(session, wakes):
@@ -392,7 +392,7 @@ class Worker:
         reports = self._state.progress.take(results)
         recorded: list[tuple[AttemptResult, ClaimedJob]] = []
         try:
-            if not results or (self._found and session.transfers.needs_pieces(results)):
+            if not results or (self._found and session.transfers.needs_pieces(results) and self._has_large_claims):
                 self._dispatch_claims()  # Until then, nothing renews their leases.
             holders = self._state.in_flight.key_holders(results)
             session.expect_limited_jobs({claim.queue_id for claim in holders}, time.monotonic())
@@ -516,8 +516,12 @@ class Worker:
 
     def _dispatch_small_claims(self) -> None:
         """Large arguments need a statement, which has to wait until the current poll cycle has ended."""
-        if not any(found.has_large_arguments for found in self._found):
+        if not self._has_large_claims:
             self._dispatch_claims()
+
+    @property
+    def _has_large_claims(self) -> bool:
+        return any(found.has_large_arguments for found in self._found)
 
     def _may_begin(self, claim: ClaimedJob) -> bool:
         """Return whether a job may start. Called by the pools, from their threads, just before each handler."""
@@ -569,7 +573,7 @@ class Worker:
     def _recover(self, session: Session, error: Exception) -> None:
         self._found = []  # recover_commit() releases these claims.
         self._dispatcher.limit_next_claim()
-        session.transfers.forget_speed()
+        session.transfers.limit_next_upload()
         self._keeper.record_outage()
         self._wait_for_database(error)
         self._wake(session, Wake())  # Notifications were discarded during the wait.

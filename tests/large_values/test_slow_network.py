@@ -2,7 +2,6 @@
 
 import json
 from contextlib import closing
-from types import SimpleNamespace
 
 import freezegun
 import psycopg
@@ -10,10 +9,13 @@ import pytest
 from django.db import connection
 
 from django_pgbroker import JobState, chain
+from django_pgbroker.domain.records import AttemptResult, ErrorRecord
+from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job, Worker
 from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store import claim as store
 from django_pgbroker.store import sessions
+from django_pgbroker.store.acknowledge import send_acknowledge_jobs
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.leases import find_overdue_jobs
 from django_pgbroker.store.transfers import DOWNLOAD_BYTES, UPLOAD_BYTES
@@ -25,6 +27,7 @@ from django_pgbroker.worker.cycle import run_cycle_safely
 from django_pgbroker.worker.fetching import fetcher
 from django_pgbroker.worker.handlers import parent_results
 from django_pgbroker.worker.health import LOOP_LIMIT_SECONDS
+from django_pgbroker.worker.state import Inbox
 from tests.fault_injection.proxy import Proxy
 from tests.fixtures.worker_logs import CONNECTION_ERRORS
 from tests.large_values.values import make_random
@@ -93,25 +96,30 @@ def test_jobs_still_run_if_a_claim_is_too_large_for_the_network(declare, run_unt
 
 
 @pytest.fixture
-def slow_clock(monkeypatch):
-    """Each uploaded piece seems to take ``seconds``, and nothing else takes any time."""
+def sent(monkeypatch):
+    """The name of each statement, and the bytes of its longest parameter."""
 
-    def take_time(gateway, name, params=None):
-        clock.pieces += name == "upload_results"
-        return fetch(gateway, name, params)
+    def measure(gateway, name, params=None):
+        sizes = [len(each.encode()) for each in (params or {}).values() if isinstance(each, str)]
+        sent.append((name, max(sizes, default=0)))
+        return send(gateway, name, params)
 
-    clock, fetch = SimpleNamespace(seconds=1.0, pieces=0, monotonic=lambda: clock.pieces * clock.seconds), Gateway.fetch
-    monkeypatch.setattr(transfers, "time", clock)
-    monkeypatch.setattr(Gateway, "fetch", take_time)
-    return clock
+    send, sent = Gateway.send, []
+    monkeypatch.setattr(Gateway, "send", measure)
+    return sent
+
+
+@pytest.fixture
+def only_pieces(monkeypatch):
+    monkeypatch.setattr(transfers.Transfers, "needs_pieces", lambda _, results: bool(results))
 
 
 @pytest.mark.expects_errors(*CONNECTION_ERRORS)
-def test_results_go_whole_on_a_fast_network_until_a_cycle_fails(declare, start, slow_clock, monkeypatch):
+def test_results_of_a_failed_cycle_are_sent_again_in_pieces(declare, start, sent, monkeypatch):
     def count_pieces():
-        before, handle = slow_clock.pieces, work.enqueue()
-        assert len(handle.wait(60)) == 300_000
-        return slow_clock.pieces - before
+        sent.clear()
+        assert len(work.enqueue().wait(60)) == 300_000
+        return sum(name == "upload_results" for name, _ in sent)
 
     def fail_once(session, results, *more):
         if not results:
@@ -119,28 +127,93 @@ def test_results_go_whole_on_a_fast_network_until_a_cycle_fails(declare, start, 
         monkeypatch.setattr(worker_module, "run_cycle_safely", run_cycle_safely)
         raise psycopg.errors.QueryCanceled
 
-    slow_clock.seconds, work = 0.001, declare("tests.work")(lambda: "x" * 300_000)
+    work = declare("tests.work")(lambda: "x" * 300_000)
     start()
 
-    assert [count_pieces(), count_pieces()] == [3, 0]
+    assert count_pieces() == 0
     monkeypatch.setattr(worker_module, "run_cycle_safely", fail_once)
-    assert count_pieces() == 3
+    assert [count_pieces(), count_pieces()] == [3, 0]
 
 
-@pytest.mark.usefixtures("slow_clock")
-@pytest.mark.parametrize("character", ["x", "\N{SNAKE}"])
-def test_no_statement_uploads_more_than_a_piece_on_a_slow_network(declare, run_until_empty, monkeypatch, character):
-    def measure(gateway, name, params=None):
-        sizes.extend(len(each.encode()) for each in (params or {}).values() if isinstance(each, str))
-        return send(gateway, name, params)
-
-    send, sizes = Gateway.send, []
-    monkeypatch.setattr(Gateway, "send", measure)
-    declare("tests.work")(lambda count: character * count).enqueue_many([{"count": 100_000}, {"count": 300_000}] * 2)
+@pytest.mark.parametrize("character", ["x", '"', "\N{SNAKE}"])
+def test_a_large_result_goes_in_pieces_however_fast_the_last_one_was(declare, run_until_empty, sent, character):
+    declare("tests.work")(lambda count: character * count).enqueue_many([{"count": 2_000_000}, {"count": 600_000}] * 2)
 
     run_until_empty(concurrency=1)
 
-    assert UPLOAD_BYTES - 4 < max(sizes) < UPLOAD_BYTES + 4
+    assert UPLOAD_BYTES - 4 < max(size for _, size in sent) < UPLOAD_BYTES + 4
+
+
+def test_many_errors_go_in_pieces_and_reach_their_own_jobs(declare, gateway, sent):
+    declare("tests.work")(lambda: None).enqueue_many([{}] * 90)
+    job = Job.objects.first()
+    claims = store.claim_jobs(
+        gateway, queue_id=job.queue_id, job_type_ids=[job.job_type_id], batch=90, lease_seconds=60, worker_id=1
+    )
+    states = [JobState.COMPLETED, JobState.DEAD, JobState.PARKED] * 30
+    results = [
+        AttemptResult(each.id, each.lease_token, Outcome.COMPLETED, state, result=str(each.id))
+        if state is JobState.COMPLETED
+        else AttemptResult(
+            each.id,
+            each.lease_token,
+            Outcome.FAILED,
+            state,
+            error=ErrorRecord("E", f'"{each.id}"', "é" * 9_000, each.id),
+        )
+        for each, state in zip(claims, states, strict=True)
+    ][::-1]
+
+    with gateway.pipelined_transaction():
+        send_acknowledge_jobs(gateway, results, pieces=transfers.Transfers().upload(gateway, results))
+
+    assert max(size for _, size in sent) < UPLOAD_BYTES + 4
+    ids = {state: sorted(each.job_id for each in results if each.next_state is state) for state in set(states)}
+    archived = ArchivedJob.objects.order_by("id")
+    assert [each.result for each in archived.filter(state=JobState.COMPLETED)] == ids[JobState.COMPLETED]
+    dead = archived.filter(state=JobState.DEAD).values_list("error_message", "result")
+    assert list(dead) == [(f'"{each}"', None) for each in ids[JobState.DEAD]]
+    assert [-each.parked_on for each in Job.objects.order_by("id")] == ids[JobState.PARKED]
+
+
+@pytest.mark.usefixtures("only_pieces")
+@pytest.mark.parametrize("size", [1, 100_000])
+def test_no_claim_waits_without_renewal_for_a_slow_upload(declare, start, monkeypatch, size):
+    def observe(gateway, name, params=None):
+        if name == "upload_results" and params["number"] == 2:
+            wait_until(lambda: workers, "the test has the worker")
+            waiting.append(len(workers[0].worker._found))
+        return fetch(gateway, name, params)
+
+    fetch, waiting, workers = Gateway.fetch, [], []
+    monkeypatch.setattr(Gateway, "fetch", observe)
+    monkeypatch.setattr(transfers, "_PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(Inbox, "has_items", True)  # The worker then dispatches a cycle's claims during the next one.
+    declare("tests.work")(lambda text: "x" * 2 * UPLOAD_BYTES).enqueue_many([{"text": make_random(size)}] * 60)
+
+    workers.append(start(until_empty=True, concurrency=4))
+    workers[0].join()
+
+    assert set(waiting) == {0}
+
+
+def test_job_logs_are_saved_in_small_statements_with_progress_between(declare, start, gate, sent, monkeypatch):
+    def fail(ctx):
+        for _ in range(9):
+            ctx.logger.warning("x" * 9_000)
+        gate.wait()
+        raise ValueError
+
+    monkeypatch.setattr(transfers.Transfers, "record_upload", lambda _: sent.append(("progress", 0)))
+    declare("tests.work", max_attempts=1)(fail).enqueue_many([{}] * 8)
+    running = start(until_empty=True, concurrency=8)
+    gate.wait_until_arrived(8)
+    gate.open()
+    running.join()
+
+    saves = [(size, sent[index + 1][0]) for index, (name, size) in enumerate(sent) if name == "save_logs"]
+    assert sum(size for size, _ in saves) > 600_000
+    assert all(size < 200_000 and following == "progress" for size, following in saves)
 
 
 @pytest.mark.slow
@@ -210,7 +283,7 @@ def slow_pieces(monkeypatch):
     monkeypatch.setattr(transfers, "_STOP_SECONDS", 0.0)
 
 
-@pytest.mark.usefixtures("slow_clock")
+@pytest.mark.usefixtures("only_pieces")
 @pytest.mark.parametrize("size", [16_384, UPLOAD_BYTES, DOWNLOAD_BYTES])
 @pytest.mark.parametrize("character", ["x", "\\", "é", "\N{SNAKE}"])
 def test_values_that_end_near_the_end_of_a_piece_arrive_whole(declare, run_until_empty, size, character):
