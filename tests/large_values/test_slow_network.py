@@ -188,7 +188,9 @@ def test_no_claim_waits_without_renewal_for_a_slow_upload(declare, start, monkey
     fetch, waiting, workers = Gateway.fetch, [], []
     monkeypatch.setattr(Gateway, "fetch", observe)
     monkeypatch.setattr(transfers, "_PAUSE_SECONDS", 0.0)
-    monkeypatch.setattr(Inbox, "has_items", True)  # The worker then dispatches a cycle's claims during the next one.
+    # The worker dispatches a cycle's claims during the next one if outcomes wait and it holds no large arguments.
+    monkeypatch.setattr(Inbox, "has_items", True)
+    monkeypatch.setattr("django_pgbroker.worker.claims.SMALL_BYTES", 1_000_000)
     declare("tests.work")(lambda text: "x" * 2 * UPLOAD_BYTES).enqueue_many([{"text": make_random(size)}] * 60)
 
     workers.append(start(until_empty=True, concurrency=4))
