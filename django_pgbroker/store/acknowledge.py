@@ -19,7 +19,8 @@ from django_pgbroker.store.transfers import upload_results
 def upload_large_results(gateway: Gateway, results: Sequence[AttemptResult], on_piece: Callable[[], None]) -> int:
     """Call this first in a transaction. Return the ``pieces`` for ``send_acknowledge_jobs()``."""
     ordered = sorted(storable_results(gateway.connection, results), key=itemgetter(0))
-    texts = [each.result for each in ordered] + _encode_errors([each.error for each in ordered])
+    texts = [each.result for each in ordered] + [each.reason for each in ordered]
+    texts += _encode_errors([each.error for each in ordered])
     return upload_results(gateway, array_of_texts(texts), on_piece)
 
 
@@ -48,7 +49,7 @@ def send_acknowledge_jobs(
             "results": None if pieces else array_of_texts(_unless_null(return_values)),
             "pieces": pieces,
             "errors": None if pieces else array_of_texts(_encode_errors(errors)),
-            "reasons": array_of_texts(_unless_null(reasons)),
+            "reasons": None if pieces else array_of_texts(_unless_null(reasons)),
             "causes": array_of_integers(causes if min(next_states) < JobState.COMPLETED or any(causes) else ()),
             "lapsed": only_expired,
             "spared": array_of_integers(spared),

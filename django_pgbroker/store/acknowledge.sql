@@ -13,11 +13,9 @@ id not in (select unnest({{ passed('pgbroker.without_history', bigint[]) }}))
 and lease_token not in (select unnest({{ passed('pgbroker.skipped_tokens', bigint[]) }}))
 
 
--- fragment: attempt_error
--- The error of the job "id" in acknowledge_jobs.
-(coalesce(
-    %(errors)s::text[], (select results_and_errors[cardinality(%(ids)s::bigint[]) + 1:] from uploaded)
-))[width_bucket(id, %(ids)s::bigint[])]::jsonb
+-- fragment: sent
+-- The parameter $1 of acknowledge_jobs. If it is null, it was uploaded after $2 arrays of the same length.
+(coalesce($1::text[], (select texts[$2 * cardinality(%(ids)s::bigint[]) + 1:] from uploaded)))
 
 
 -- name: acknowledge_jobs
@@ -26,7 +24,7 @@ and lease_token not in (select unnest({{ passed('pgbroker.skipped_tokens', bigin
 -- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[], outcomes smallint[],
 --          next_states smallint[], delays float8[] (seconds), run_microseconds bigint[], results text[] (JSON),
 --          errors text[] (JSON: class, message, traceback, fingerprint), reasons text[], causes smallint[];
---          pieces bigint (of upload_results, if results and errors are null),
+--          pieces bigint (of upload_results, if results, reasons and errors are null),
 --          lapsed boolean (only expired leases), spared bigint[] (lost jobs that keep their attempt and their place in the queue)
 -- returns: only the jobs that need attention: id and 'busy' (still claimed, but locked), 'stale' (the claim has ended),
 --          or 'cancelled' (instead of requeued)
@@ -40,7 +38,7 @@ and lease_token not in (select unnest({{ passed('pgbroker.skipped_tokens', bigin
 -- Run group deltas and dependency updates are only appended here, and processed later.
 -- Progress moves to the archive, where a completed job is at its total. A dead letter keeps its steps, so that a
 -- redrive can resume.
-with uploaded (results_and_errors) as materialized (
+with uploaded (texts) as materialized (
     select nullif(array_to_string(
         array(select current_setting('pgbroker.results_' || number) from generate_series(1, %(pieces)s::bigint) as number), ''
     ), '')::text[]
@@ -60,7 +58,7 @@ locked as materialized (
             else (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])]
         end as next_state,
         (%(run_microseconds)s::bigint[])[width_bucket(id, %(ids)s::bigint[])] as run_microseconds,
-        {{ attempt_error }} as error
+        {{ sent(%(errors)s, 2) }}[width_bucket(id, %(ids)s::bigint[])]::jsonb as error
     from pgbroker.job
     where {{ can_acknowledge }}
       and (not %(lapsed)s::boolean or lease_expires_at < pgbroker.clock())
@@ -78,7 +76,7 @@ history as (
     )
     select
         id, lease_token, tenant_id, queue_id, job_type_id, worker_id, leased_at, pgbroker.clock(), run_microseconds,
-        (error ->> 'fingerprint')::bigint, attempt, outcome, (%(reasons)s::text[])[position],
+        (error ->> 'fingerprint')::bigint, attempt, outcome, {{ sent(%(reasons)s, 1) }}[position],
         error ->> 'class', error ->> 'message', error ->> 'traceback'
     from locked
     where has_history and outcome > {{ outcome.released }}
@@ -153,12 +151,12 @@ archive as (
     from (
         select
             {{ kept_job_columns }}, {{ kept_payload_columns }}, next_state as state,
-            coalesce(cancel_reason, (%(reasons)s::text[])[position]) as reason,
+            coalesce(cancel_reason, {{ sent(%(reasons)s, 1) }}[position]) as reason,
             attempt - (outcome = {{ outcome.released }})::int as attempt,
             deaths + (outcome = {{ outcome.lost }} and is_charged)::int as deaths,
             least(interruptions + (outcome = {{ outcome.interrupted }})::int, 32767) as interruptions,
             {{ archived_progress(next_state) }} as progress,
-            (coalesce(%(results)s::text[], (select results_and_errors from uploaded)))[position]::jsonb as result,
+            {{ sent(%(results)s, 0) }}[position]::jsonb as result,
             (error ->> 'fingerprint')::bigint as fingerprint,
             error ->> 'class' as error_class,
             error ->> 'message' as error_message,
@@ -208,7 +206,7 @@ returned as (
         end,
         parked_reason = case when (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ job.parked }} then {{ parked.quarantine }} end,
         parked_on = case when (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ job.parked }} then
-            -({{ attempt_error }} ->> 'fingerprint')::bigint
+            -({{ sent(%(errors)s, 2) }}[width_bucket(id, %(ids)s::bigint[])]::jsonb ->> 'fingerprint')::bigint
         end,
         available_at = case
             when (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] in ({{ outcome.released }}, {{ outcome.interrupted }}) then available_at

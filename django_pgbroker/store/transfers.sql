@@ -59,7 +59,7 @@ close pgbroker_arguments;
 
 
 -- name: upload_results
--- purpose: pass one piece of an array of results and errors to acknowledge_jobs
+-- purpose: pass one piece of an array of results, reasons and errors to acknowledge_jobs
 -- params:  number bigint (from 1), piece text
 -- returns: one row
 -- moves:

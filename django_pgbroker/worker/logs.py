@@ -9,9 +9,11 @@ import psycopg
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.job_logs import LONG_SECONDS, MAX_CHARACTERS, MAX_RECORDS, LogLine, LogUpdate, is_log_kept
+from django_pgbroker.domain.payload import count_bytes
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.job_logs import save_logs
+from django_pgbroker.store.transfers import UPLOAD_BYTES
 
 #: The time between two saves of a running job's log.
 _INTERVAL_SECONDS = 1.0
@@ -21,9 +23,6 @@ _TRIES = 5
 
 #: After an error, logs are dropped for this long, so that a locked or full table doesn't slow the worker down.
 _PAUSE_SECONDS = 60.0
-
-#: A slow network must carry a statement within the usual time limits.
-_STATEMENT_CHARACTERS = 100_000
 
 
 class _Log:
@@ -83,7 +82,9 @@ class _Log:
         return LogUpdate(self.claim, self.is_stack, self._unsaved, range(self._first_saved, first))
 
     def mark_saved(self, update: LogUpdate) -> None:
-        self._unsaved, self._first_saved = {}, update.dropped.stop
+        for number in update.lines:
+            del self._unsaved[number]
+        self._first_saved = update.dropped.stop
 
 
 class LogBuffer:
@@ -174,14 +175,18 @@ class LogBuffer:
 
 
 def _split(logs: Sequence[_Log]) -> Iterator[list[tuple[_Log, LogUpdate]]]:
-    """Yield batches that are small enough for one statement."""
-    batch, size = [], 0
+    """Yield batches that a slow network carries in time. A long log is split between its lines."""
+    batch: list[tuple[_Log, LogUpdate]] = []
+    size = 0
     for log in logs:
         update = log.take_update()
-        batch.append((log, update))
-        size += sum(len(line.message) + 100 for line in update.lines.values())
-        if size >= _STATEMENT_CHARACTERS:
-            yield batch
-            batch, size = [], 0
+        lines: dict[int, LogLine] = {}
+        for number, line in list(update.lines.items()):
+            if size >= UPLOAD_BYTES:
+                yield [*batch, (log, update._replace(lines=lines))]
+                batch, size, lines = [], 0, {}
+            lines[number] = line
+            size += count_bytes(line.message) + 100
+        batch.append((log, update._replace(lines=lines)))
     if batch:
         yield batch

@@ -22,6 +22,9 @@ _STOP_SECONDS = 2.0
 #: Pieces cost round trips, so outcomes up to this size are first tried whole. The slowest network needs five seconds.
 _WHOLE_BYTES = 4 * UPLOAD_BYTES
 
+#: The same after a failed poll cycle, and in an exiting worker. This fits one piece even after escaping.
+_CAREFUL_BYTES = UPLOAD_BYTES // 4
+
 #: After this long, the previous cycle's claims start without waiting for the upload to end.
 _PAUSE_SECONDS = 0.25
 
@@ -40,7 +43,7 @@ class Transfers:
     on_slow_upload: Callable[[], None] = lambda: None
     _cycle_started_at: float = field(default_factory=time.monotonic)
     _delayed_at: float | None = None
-    _whole_bytes: int = _WHOLE_BYTES
+    _has_failed: bool = False
 
     @property
     def seconds_since_delay(self) -> float | None:
@@ -51,20 +54,21 @@ class Transfers:
         self._cycle_started_at = time.monotonic()
 
     def needs_pieces(self, results: Sequence[AttemptResult]) -> bool:
-        texts = [each.result for each in results if each.result]
+        texts = [each.result for each in results if each.result] + [each.reason for each in results if each.reason]
         texts += [each.error.message + (each.error.traceback or "") for each in results if each.error]
-        return sum(map(count_bytes, texts)) > self._whole_bytes
+        is_careful = self._has_failed or self.stopping.drain.is_set()
+        return sum(map(count_bytes, texts)) > (_CAREFUL_BYTES if is_careful else _WHOLE_BYTES)
 
     def upload(self, gateway: Gateway, results: Sequence[AttemptResult]) -> int:
         """Call this first in a transaction. Return the number of pieces, or 0 if the results can be sent whole."""
         if not self.needs_pieces(results):
             return 0
-        self._whole_bytes = _WHOLE_BYTES
+        self._has_failed = False
         return upload_large_results(gateway, results, self.record_upload)
 
     def limit_next_upload(self) -> None:
         """Call this after a failed poll cycle. Its outcomes may have been too large for the network."""
-        self._whole_bytes = UPLOAD_BYTES // 4  # Escaping can make them four times as long.
+        self._has_failed = True
 
     def record_download(self) -> None:
         if self._record_piece() >= _STOP_SECONDS and self.stopping.drain.is_set():

@@ -4,6 +4,7 @@ import threading
 import time
 from collections.abc import Callable, Container, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 
 import django.db
 import psycopg
@@ -338,7 +339,7 @@ class Worker:
                 pause.begin()
             if self._keeper.should_give_up(is_running=bool(self._pools.running_ids())):
                 self.stopping.request_drain()
-            self._state.logs.save(session.gateway, on_batch=session.transfers.record_upload)
+            self._state.logs.save(session.gateway, on_batch=partial(self._after_log_batch, session))
             self._sync_breakers(self._found)
             self._apply_options(session)
             if self._is_queue_check_due(session, wakes):
@@ -356,6 +357,10 @@ class Worker:
                 self._late_commits.check(session, self._state.in_flight.claims)
         except (psycopg.Error, *_CONNECTION_ERRORS) as error:
             self._recover(session, error)
+
+    def _after_log_batch(self, session: Session) -> None:
+        session.transfers.record_upload()
+        self._dispatch_claims()  # Until then, nothing renews their leases.
 
     def _apply_options(self, session: Session) -> None:
         options = self._requested_options

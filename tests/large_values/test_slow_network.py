@@ -11,7 +11,7 @@ from django.db import connection
 from django_pgbroker import JobState, chain
 from django_pgbroker.domain.records import AttemptResult, ErrorRecord
 from django_pgbroker.domain.states import Outcome
-from django_pgbroker.models import ArchivedJob, Execution, Job, Worker
+from django_pgbroker.models import ArchivedJob, Execution, Job, JobLog, Worker
 from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store import claim as store
 from django_pgbroker.store import sessions
@@ -27,6 +27,7 @@ from django_pgbroker.worker.cycle import run_cycle_safely
 from django_pgbroker.worker.fetching import fetcher
 from django_pgbroker.worker.handlers import parent_results
 from django_pgbroker.worker.health import LOOP_LIMIT_SECONDS
+from django_pgbroker.worker.logs import LogBuffer
 from django_pgbroker.worker.state import Inbox
 from tests.fault_injection.proxy import Proxy
 from tests.fixtures.worker_logs import CONNECTION_ERRORS
@@ -163,6 +164,7 @@ def test_many_errors_go_in_pieces_and_reach_their_own_jobs(declare, gateway, sen
         )
         for each, state in zip(claims, states, strict=True)
     ][::-1]
+    results = [each._replace(reason=str(each.job_id)) for each in results]
 
     with gateway.pipelined_transaction():
         send_acknowledge_jobs(gateway, results, pieces=transfers.Transfers().upload(gateway, results))
@@ -173,7 +175,22 @@ def test_many_errors_go_in_pieces_and_reach_their_own_jobs(declare, gateway, sen
     assert [each.result for each in archived.filter(state=JobState.COMPLETED)] == ids[JobState.COMPLETED]
     dead = archived.filter(state=JobState.DEAD).values_list("error_message", "result")
     assert list(dead) == [(f'"{each}"', None) for each in ids[JobState.DEAD]]
+    assert all(each.reason == str(each.id) for each in archived)
+    assert sorted(Execution.objects.values_list("job_id", "reason")) == [
+        (each.id, str(each.id)) for each in sorted(claims)
+    ]
     assert [-each.parked_on for each in Job.objects.order_by("id")] == ids[JobState.PARKED]
+
+
+def test_reasons_count_and_an_exiting_worker_sends_less_whole():
+    sender, cancelled = (
+        transfers.Transfers(),
+        AttemptResult(1, 1, Outcome.COMPLETED, JobState.CANCELLED, reason="語" * 500),
+    )
+
+    assert [sender.needs_pieces([cancelled] * count) for count in (100, 400)] == [False, True]
+    sender.stopping.request_drain()
+    assert [sender.needs_pieces([cancelled] * count) for count in (10, 100)] == [False, True]
 
 
 @pytest.mark.usefixtures("only_pieces")
@@ -199,10 +216,27 @@ def test_no_claim_waits_without_renewal_for_a_slow_upload(declare, start, monkey
     assert set(waiting) == {0}
 
 
+def test_no_claim_waits_without_renewal_while_logs_are_saved(declare, start, monkeypatch):
+    def save(logs, gateway, *, is_last=False, on_batch=None):
+        if on_batch and workers and workers[0].worker._found:
+            on_batch()
+            waiting.append(len(workers[0].worker._found))
+
+    waiting, workers = [], []
+    monkeypatch.setattr(LogBuffer, "save", save)
+    monkeypatch.setattr(Inbox, "has_items", True)
+    work = declare("tests.work")(lambda text: None)
+    workers.append(start())
+
+    work.enqueue(make_random(100_000)).wait(60)
+
+    assert set(waiting) == {0}
+
+
 def test_job_logs_are_saved_in_small_statements_with_progress_between(declare, start, gate, sent, monkeypatch):
     def fail(ctx):
         for _ in range(9):
-            ctx.logger.warning("x" * 9_000)
+            ctx.logger.warning("\N{SNAKE}" * 9_000)
         gate.wait()
         raise ValueError
 
@@ -214,7 +248,7 @@ def test_job_logs_are_saved_in_small_statements_with_progress_between(declare, s
     running.join()
 
     saves = [(size, sent[index + 1][0]) for index, (name, size) in enumerate(sent) if name == "save_logs"]
-    assert sum(size for size, _ in saves) > 600_000
+    assert JobLog.objects.filter(message="\N{SNAKE}" * 9_000).count() == 72
     assert all(size < 200_000 and following == "progress" for size, following in saves)
 
 
