@@ -23,10 +23,10 @@ _STOP_SECONDS = 2.0
 _WHOLE_BYTES = 4 * UPLOAD_BYTES
 
 #: The same after a failed poll cycle, and in an exiting worker. This fits one piece even after escaping.
-_CAREFUL_BYTES = UPLOAD_BYTES // 4
+_REDUCED_BYTES = UPLOAD_BYTES // 4
 
 #: After this long, the previous cycle's claims start without waiting for the upload to end.
-_PAUSE_SECONDS = 0.25
+_SLOW_UPLOAD_SECONDS = 0.25
 
 
 class DownloadStopped(Exception):
@@ -56,8 +56,8 @@ class Transfers:
     def needs_pieces(self, results: Sequence[AttemptResult]) -> bool:
         texts = [each.result for each in results if each.result] + [each.reason for each in results if each.reason]
         texts += [each.error.message + (each.error.traceback or "") for each in results if each.error]
-        is_careful = self._has_failed or self.stopping.drain.is_set()
-        return sum(map(count_bytes, texts)) > (_CAREFUL_BYTES if is_careful else _WHOLE_BYTES)
+        is_reduced = self._has_failed or self.stopping.drain.is_set()
+        return sum(map(count_bytes, texts)) > (_REDUCED_BYTES if is_reduced else _WHOLE_BYTES)
 
     def upload(self, gateway: Gateway, results: Sequence[AttemptResult]) -> int:
         """Call this first in a transaction. Return the number of pieces, or 0 if the results can be sent whole."""
@@ -77,7 +77,7 @@ class Transfers:
     def record_upload(self) -> None:
         """Only a second signal stops it, because its jobs would run again."""
         seconds = self._record_piece()
-        if seconds >= _PAUSE_SECONDS:
+        if seconds >= _SLOW_UPLOAD_SECONDS:
             self.on_slow_upload()
         if seconds >= _STOP_SECONDS and self.stopping.abort.is_set():
             raise psycopg.OperationalError("Stopped sending results, because the worker must exit.")

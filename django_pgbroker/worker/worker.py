@@ -393,7 +393,8 @@ class Worker:
 
     def _run_cycle(self, session: Session) -> None:
         """Send a poll cycle, and dispatch the previous cycle's claims while the server works."""
-        results = self._state.in_flight.begin_cycle(CYCLE_LIMIT)
+        limit = self._state.progress.limit_outcomes(self._state.in_flight.results, CYCLE_LIMIT)
+        results = self._state.in_flight.begin_cycle(limit)
         reports = self._state.progress.take(results)
         recorded: list[tuple[AttemptResult, ClaimedJob]] = []
         try:

@@ -1,6 +1,8 @@
 """Large values reach a worker and return, even if that takes longer than a poll cycle may."""
 
+import asyncio
 import json
+import threading
 from contextlib import closing
 
 import freezegun
@@ -11,7 +13,7 @@ from django.db import connection
 from django_pgbroker import JobState, chain
 from django_pgbroker.domain.records import AttemptResult, ErrorRecord
 from django_pgbroker.domain.states import Outcome
-from django_pgbroker.models import ArchivedJob, Execution, Job, JobLog, Worker
+from django_pgbroker.models import ArchivedJob, Execution, Job, JobLog, JobProgress, Worker
 from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store import claim as store
 from django_pgbroker.store import sessions
@@ -33,6 +35,8 @@ from tests.fault_injection.proxy import Proxy
 from tests.fixtures.worker_logs import CONNECTION_ERRORS
 from tests.large_values.values import make_random
 from tests.maintenance.waiting import wait_until
+
+STAGE = "\N{SNAKE}" * 199
 
 
 @pytest.fixture
@@ -204,7 +208,7 @@ def test_no_claim_waits_without_renewal_for_a_slow_upload(declare, start, monkey
 
     fetch, waiting, workers = Gateway.fetch, [], []
     monkeypatch.setattr(Gateway, "fetch", observe)
-    monkeypatch.setattr(transfers, "_PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(transfers, "_SLOW_UPLOAD_SECONDS", 0.0)
     # The worker dispatches a cycle's claims during the next one if outcomes wait and it holds no large arguments.
     monkeypatch.setattr(Inbox, "has_items", True)
     monkeypatch.setattr("django_pgbroker.worker.claims.SMALL_BYTES", 1_000_000)
@@ -214,6 +218,24 @@ def test_no_claim_waits_without_renewal_for_a_slow_upload(declare, start, monkey
     workers[0].join()
 
     assert set(waiting) == {0}
+
+
+def test_progress_is_saved_in_small_statements_and_each_job_keeps_its_last_update(declare, start, sent):
+    async def work(ctx):
+        ctx.progress(1, 2, STAGE)
+        while not finish.is_set():
+            await asyncio.sleep(0.1)
+        ctx.progress(2, 2, STAGE + "!")
+
+    finish = threading.Event()
+    declare("tests.work")(work).enqueue_many([{}] * 250)
+    running = start(until_empty=True, async_concurrency=250)
+    wait_until(lambda: JobProgress.objects.count() == 250, "every job's progress is saved")
+    finish.set()
+    running.join()
+
+    assert max(size for name, size in sent if name == "record_progress") < 70_000
+    assert [each.progress["stage"] for each in ArchivedJob.objects.all()] == [STAGE + "!"] * 250
 
 
 def test_no_claim_waits_without_renewal_while_logs_are_saved(declare, start, monkeypatch):

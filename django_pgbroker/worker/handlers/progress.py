@@ -2,15 +2,21 @@
 
 import threading
 import time
-from collections.abc import Callable, Sequence
+from bisect import bisect
+from collections.abc import Callable, Iterable, Sequence
+from itertools import accumulate
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.job_identity import JobIdentity
+from django_pgbroker.domain.payload import count_bytes
 from django_pgbroker.domain.progress import Progress, ProgressReport
 from django_pgbroker.domain.records import AckReport, AttemptResult
 
 #: The minimum time between two saves.
 INTERVAL_SECONDS = 1.0
+
+#: Stages are sent whole, so a poll cycle takes only as many as a slow network carries in time.
+_STAGE_BYTES = 65_536
 
 
 class ProgressBuffer:
@@ -35,20 +41,25 @@ class ProgressBuffer:
             if lease_token not in self._refused:
                 self._reports.setdefault(lease_token, ProgressReport(job_id, lease_token, None))
 
+    def limit_outcomes(self, results: Sequence[AttemptResult], limit: int) -> int:
+        """Lower ``limit`` so that the reports of the first outcomes fit into one poll cycle."""
+        if not self._reports:
+            return limit
+        return _count_fitting(self._reports.get(each.lease_token) for each in results[:limit])
+
     def take(self, results: Sequence[AttemptResult]) -> Sequence[ProgressReport]:
-        """Return the reports to save: all of them once a second, and always those of the jobs in ``results``."""
+        """Return the reports to save: those of the jobs in ``results``, and once a second the others that fit."""
         if not self._reports:
             return ()
         now = self._clock()
         with self._lock:
+            taken = [report for each in results if (report := self._reports.pop(each.lease_token, None))]
             if now - self._written_at >= INTERVAL_SECONDS:
                 self._written_at = now
-                self._taken, self._reports = list(self._reports.values()), {}
-            else:
-                finished = [result.lease_token for result in results if result.lease_token in self._reports]
-                self._taken = [self._reports.pop(token) for token in finished]
+                reports = [*taken, *self._reports.values()]
+                taken += [self._reports.pop(each.lease_token) for each in reports[len(taken) : _count_fitting(reports)]]
         # A job can have a lost claim and a new one. The newer token wins.
-        self._taken = list({report.job_id: report for report in sorted(self._taken)}.values())
+        self._taken = list({report.job_id: report for report in sorted(taken)}.values())
         return self._taken
 
     def end_cycle(self, acknowledged: AckReport, identify: Callable[[int, int], JobIdentity]) -> None:
@@ -79,3 +90,8 @@ class ProgressBuffer:
                 newer = self._reports.get(report.lease_token)
                 if newer is None or newer.progress is None:
                     self._reports[report.lease_token] = report
+
+
+def _count_fitting(reports: Iterable[ProgressReport | None]) -> int:
+    stages = (each.progress.stage if each and each.progress else None for each in reports)
+    return bisect(list(accumulate(count_bytes(stage or "") for stage in stages)), _STAGE_BYTES)
