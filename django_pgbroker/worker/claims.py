@@ -258,8 +258,8 @@ class InFlightJobs:
         busy, stale = report
         done = [result for result in self._in_cycle if result.job_id not in busy] if busy else self._in_cycle
         if busy:
-            # If they went first again, large values would leave no room for the others.
-            self._retry([result for result in self._in_cycle if result.job_id in busy], go_last=self._has_large_values)
+            # If they went first again, they could leave no room in a cycle for the others.
+            self._retry([result for result in self._in_cycle if result.job_id in busy], go_last=True)
         if stale:
             self._refuse([result for result in done if result.job_id in stale])
         finished = [(result, self._claims.pop(result.job_id)) for result in done if self._is_current(result)]

@@ -238,6 +238,32 @@ def test_progress_is_saved_in_small_statements_and_each_job_keeps_its_last_updat
     assert [each.progress["stage"] for each in ArchivedJob.objects.all()] == [STAGE + "!"] * 250
 
 
+def test_locked_jobs_with_long_stages_do_not_hold_up_other_outcomes(declare, start, gateway):
+    async def work(ctx):
+        started.append(1)
+        while not finish.is_set():
+            await asyncio.sleep(0.1)
+        ctx.progress(1, 1, STAGE)
+        finished.append(1)
+
+    started, finished, finish = [], [], threading.Event()
+    declare("tests.work")(work).enqueue_many([{}] * 100)
+    other = declare("tests.other")(lambda ctx: ctx.progress(1, 1, STAGE))
+    running = start(async_concurrency=100)
+    wait_until(lambda: len(started) == 100, "all jobs run")
+
+    with gateway.transaction():
+        gateway.connection.execute("set local idle_in_transaction_session_timeout = 0")
+        gateway.connection.execute("select from pgbroker.job for update")
+        finish.set()
+        wait_until(lambda: len(finished) == 100, "the handlers return")
+        other.enqueue().wait(60)
+
+    wait_until(lambda: not Job.objects.exists(), "the locked jobs finish")
+    assert running.drain() == 0
+    assert ArchivedJob.objects.filter(state=JobState.COMPLETED, attempt=1).count() == 101
+
+
 def test_no_claim_waits_without_renewal_while_logs_are_saved(declare, start, monkeypatch):
     def save(logs, gateway, *, is_last=False, on_batch=None):
         if on_batch and workers and workers[0].worker._found:
