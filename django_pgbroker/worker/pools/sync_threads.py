@@ -215,6 +215,7 @@ class SyncThreads:
         self._pinning = threading.RLock()
         self._has_waiting = threading.Event()
         self._is_closed = False
+        self._balancer = threading.Thread(target=self._balance, name="pgbroker-sync-balancer", daemon=True)
         self._callers: set[int] = set()
         #: The calls of finished jobs that are still running.
         self._stopped_calls: set[_Call] = set()
@@ -227,7 +228,7 @@ class SyncThreads:
         self.default_executor: ThreadPoolExecutor = _Executor(self.call_in_any_thread)
 
     def start(self) -> None:
-        threading.Thread(target=self._balance, name="pgbroker-sync-balancer", daemon=True).start()
+        self._balancer.start()
 
     def call_in_pinned_thread(self, function: Callable[[], Any]) -> Future[Any]:
         """Run a function in the current job's thread, which is assigned on its first call."""
@@ -283,8 +284,10 @@ class SyncThreads:
         return is_working
 
     def _balance(self) -> None:
-        while self._has_waiting.wait() and not self._is_closed:
+        while self._has_waiting.wait():
             self._has_waiting.clear()
+            if self._is_closed:  # Checked after clear(), which could otherwise discard the wakeup from close().
+                return
             time.sleep(_MOVE_SECONDS)
             for threads in (self._sensitive_threads, self._other_threads):
                 with self._pinning:
@@ -387,6 +390,8 @@ class SyncThreads:
             thread.close()
         for thread in (*self._sensitive_threads, *self._other_threads):
             thread.join(max(until - time.monotonic(), 0.0))
+        if self._balancer.is_alive():
+            self._balancer.join(max(until - time.monotonic(), 0.0))
 
 
 def _find_least_busy(threads: Sequence[_SyncThread]) -> _SyncThread:
