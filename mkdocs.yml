@@ -19,23 +19,6 @@ markdown_extensions:
   - pymdownx.highlight: {noclasses: true}
   - pymdownx.superfences
 
-plugins:
-  - search
-  - mkdocstrings:
-      handlers:
-        python:
-          paths: [.]
-          options:
-            filters: ["!^_"]
-            heading_level: 3
-            merge_init_into_class: true
-            separate_signature: true
-            show_root_full_path: false
-            show_root_heading: true
-            show_signature_annotations: true
-            show_source: false
-            docstring_options: {warn_missing_types: false}
-
 nav:
   - index.md
   - Start:

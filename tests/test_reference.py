@@ -14,7 +14,7 @@ def test_page_is_up_to_date(path):
 
 
 def test_api_page_covers_every_public_name():
-    listed = re.findall(r"^::: django_pgbroker\.(\w+)$", PAGE.with_name("api.md").read_text(), re.MULTILINE)
+    listed = re.findall(r'^<a id="django_pgbroker\.(\w+)">', PAGE.with_name("api.md").read_text(), re.MULTILINE)
 
     assert {getattr(django_pgbroker, name) for name in django_pgbroker.__all__} <= {
         getattr(django_pgbroker, name) for name in listed

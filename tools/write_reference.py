@@ -24,6 +24,7 @@ from django_pgbroker.management.base import EVERYDAY_COMMANDS, SIMILAR_COMMANDS,
 from django_pgbroker.management.errors import EXIT_CODES_HELP
 from django_pgbroker.metrics.catalog import JOB_METRICS, POSTGRESQL_METRICS, PROCESS_METRICS
 from django_pgbroker.store.statement import statement, statement_names
+from tools.write_api import render_api_page
 
 PAGE = Path(__file__).resolve().parent.parent / "docs/reference/states.md"
 COMMANDS_PAGE = PAGE.with_name("commands.md")
@@ -283,6 +284,7 @@ PAGES = {
     PAGE.with_name("settings.md"): render_settings_page,
     PAGE.with_name("metrics.md"): render_metrics_page,
     PAGE.with_name("permissions.md"): render_permissions_page,
+    PAGE.with_name("api.md"): render_api_page,
 }
 
 if __name__ == "__main__":
