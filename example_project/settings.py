@@ -31,6 +31,7 @@ INSTALLED_APPS = [
     "django.contrib.staticfiles",
     "admin_extra_buttons",
     "django_pgbroker",
+    "example_project.bench",
     "example_project.documents",
 ]
 

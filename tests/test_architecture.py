@@ -50,7 +50,6 @@ LAYERS = {
     "contrib": 10,
     "checks": 10,
     "apps": 10,
-    "bench": 10,
     "backend": 10,
     "testing": 10,
 }
@@ -61,7 +60,6 @@ DOMAIN_MAY_USE = {"croniter", "annotationlib"}  # annotationlib is in the standa
 
 #: The entry points that may use statements and cursors, with the reason.
 ENTRY_POINTS_WITH_SQL = {
-    "bench": "it runs the statements directly, as a baseline",
     "contrib": "the Celery adapter has its own tables, and a pool that records starts",
     "testing": "it runs the worker's statements on the test's connection",
 }
@@ -69,7 +67,6 @@ ENTRY_POINTS_WITH_SQL = {
 #: Imports inside a function, with the reason. Any module of ``admin`` may have them, because every process imports it.
 LATE_IMPORTS = {
     "django_pgbroker.domain.wrappers": "only a decorator that changes its kwargs needs the second reading",
-    "django_pgbroker.bench.worker_process": "it is imported before django.setup(), and the exporter imports models",
     "django_pgbroker.metrics.samples": "only a process that is scraped needs prometheus-client",
     "django_pgbroker.outbox.senders.kombu_client": "only a Celery destination needs celery",
     "django_pgbroker.apps": "only migrate needs the code that adds permissions",

@@ -28,18 +28,18 @@ from django.test import override_settings  # noqa: E402
 
 from django_pgbroker import JobContext, JobLogHandler, job  # noqa: E402
 from django_pgbroker.backend.results import write_header  # noqa: E402
-from django_pgbroker.bench.baselines import seconds_of_drain  # noqa: E402
-from django_pgbroker.bench.drain import drain_with_workers  # noqa: E402
-from django_pgbroker.bench.handlers import ARGUMENTS, do_nothing, make_arguments, make_rows  # noqa: E402
-from django_pgbroker.bench.scratch import QUEUE, empty_tables, scratch_database  # noqa: E402
-from django_pgbroker.bench.worker_process import WorkerConfig  # noqa: E402
-from django_pgbroker.bench.workers import start_workers, wait_until_completed  # noqa: E402
 from django_pgbroker.domain.job_spec import NewJob  # noqa: E402
 from django_pgbroker.domain.options import NO_OPTIONS  # noqa: E402
 from django_pgbroker.operations.enqueue.api import enqueue_jobs  # noqa: E402
 from django_pgbroker.operations.enqueue.prepare import prepare_job  # noqa: E402
 from django_pgbroker.registry import registry  # noqa: E402
 from django_pgbroker.store.gateway import Gateway  # noqa: E402
+from example_project.bench.baselines import seconds_of_drain  # noqa: E402
+from example_project.bench.drain import drain_with_workers  # noqa: E402
+from example_project.bench.handlers import ARGUMENTS, do_nothing, make_arguments, make_rows  # noqa: E402
+from example_project.bench.scratch import QUEUE, empty_tables, scratch_database  # noqa: E402
+from example_project.bench.worker_process import WorkerConfig  # noqa: E402
+from example_project.bench.workers import start_workers, wait_until_completed  # noqa: E402
 
 DRAIN_PAIRS, DRAINED_JOBS, ORM_JOBS = 5, 20_000, 3_000
 ENQUEUE_PAIRS, SINGLE_JOBS, BULK_JOBS = 41, 100, 1_000

@@ -11,10 +11,10 @@ from statistics import median
 from tools.bench_rls import compare  # Also sets up Django.
 
 # isort: split
-from django_pgbroker.bench.drain import drain_with_workers
-from django_pgbroker.bench.scratch import scratch_database
-from django_pgbroker.bench.worker_process import WorkerConfig
 from django_pgbroker.store.gateway import Gateway
+from example_project.bench.drain import drain_with_workers
+from example_project.bench.scratch import scratch_database
+from example_project.bench.worker_process import WorkerConfig
 from tests.ports import reserved_port
 
 JOBS = 50_000

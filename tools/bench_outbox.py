@@ -25,8 +25,8 @@ from django.db import connection, transaction  # noqa: E402
 from django.test import override_settings  # noqa: E402
 
 from django_pgbroker import outbox  # noqa: E402
-from django_pgbroker.bench.scratch import scratch_database  # noqa: E402
 from django_pgbroker.models import Job  # noqa: E402
+from example_project.bench.scratch import scratch_database  # noqa: E402
 from tests.maintenance.waiting import wait_until  # noqa: E402
 from tests.outbox.brokers import RabbitMQ, Server  # noqa: E402
 from tests.worker_processes.processes import PROJECT, database_of_this_run  # noqa: E402

@@ -18,13 +18,13 @@ django.setup()
 from django.db import connection  # noqa: E402
 
 from django_pgbroker import enqueue, tenant  # noqa: E402
-from django_pgbroker.bench.drain import drain_with_workers  # noqa: E402
-from django_pgbroker.bench.handlers import make_arguments, make_rows  # noqa: E402
-from django_pgbroker.bench.scratch import JOB_TYPE, scratch_database, settings_for_bench  # noqa: E402
-from django_pgbroker.bench.worker_process import WorkerConfig  # noqa: E402
 from django_pgbroker.domain.dbroles.declaration import RUNTIME_ROLES  # noqa: E402
 from django_pgbroker.operations.setup.database_roles import apply_roles  # noqa: E402
 from django_pgbroker.store.gateway import Gateway  # noqa: E402
+from example_project.bench.drain import drain_with_workers  # noqa: E402
+from example_project.bench.handlers import make_arguments, make_rows  # noqa: E402
+from example_project.bench.scratch import JOB_TYPE, scratch_database, settings_for_bench  # noqa: E402
+from example_project.bench.worker_process import WorkerConfig  # noqa: E402
 
 PAIRS = 11
 PREFIX = f"bench_{os.getpid()}"

@@ -155,7 +155,11 @@ def render_commands_page() -> str:
     """Return the command reference as Markdown. Django must be set up."""
     head, *sections = re.split(r"^## (pgbroker_\w+)\n", COMMANDS_TEMPLATE.read_text(encoding="utf-8"), flags=re.M)
     notes = dict(zip(sections[::2], sections[1::2], strict=True))
-    others = sorted(name for name in get_commands() if name.startswith("pgbroker_") and name not in EVERYDAY_COMMANDS)
+    others = sorted(
+        name
+        for name, app in get_commands().items()
+        if app == "django_pgbroker" and name.startswith("pgbroker_") and name not in EVERYDAY_COMMANDS
+    )
     parsers = {
         name: load_command_class("django_pgbroker", name).create_parser("manage.py", name)
         for name in (*EVERYDAY_COMMANDS, *others)
@@ -196,8 +200,7 @@ def _describe_command(parser: argparse.ArgumentParser, shared: dict[str, str]) -
         rows = ((f"`{_usage(name, each)}`", _cell(_prose(each.description))) for name, each in subcommands.items())
         yield _table(("Subcommand", "Description"), rows)
     users: dict[tuple[str, str], list[str]] = {}
-    # The benchmarks have many options, which their own --help explains.
-    for name, each in () if parser.prog.endswith("_bench") else {"": parser, **subcommands}.items():
+    for name, each in {"": parser, **subcommands}.items():
         for argument in _list_arguments(each):
             users.setdefault((_name(argument), _help(argument)), []).append(name)
     common = [name for name, text in users if shared.get(name) == text]

@@ -5,9 +5,9 @@ import os
 import pytest
 from django.apps import apps
 
-from django_pgbroker.bench.handlers import make_orm_handler
-from django_pgbroker.bench.report import BenchError, milliseconds, percentile
-from django_pgbroker.bench.resource_usage import cpu_seconds, resident_mb
+from example_project.bench.handlers import make_orm_handler
+from example_project.bench.report import BenchError, milliseconds, percentile
+from example_project.bench.resource_usage import cpu_seconds, resident_mb
 
 
 def test_a_percentile_is_a_sample():

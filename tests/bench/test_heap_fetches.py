@@ -4,8 +4,8 @@ from contextlib import closing
 
 import pytest
 
-from django_pgbroker.bench import backlog
-from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, SMALL_QUEUE, open_bench_gateway
+from example_project.bench import backlog
+from example_project.bench.scratch import JOB_TYPE, QUEUE, SMALL_QUEUE, open_bench_gateway
 from tests import factories
 
 pytestmark = pytest.mark.usefixtures("broker_database")

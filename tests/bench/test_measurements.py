@@ -2,10 +2,10 @@
 
 import pytest
 
-from django_pgbroker.bench.worker_process import STEADY_OPTIONS
+from example_project.bench.worker_process import STEADY_OPTIONS
 from tests.bench.processes import run_bench
 
-pytestmark = [pytest.mark.slow, pytest.mark.django_db]
+pytestmark = [pytest.mark.drill, pytest.mark.django_db]
 
 
 def check_conditions(report, measurement):
@@ -33,7 +33,6 @@ def test_drain_of_noop_jobs_against_bare_statements():
     assert 20 < report["rss_mb"] < 1_000
 
 
-@pytest.mark.drill
 def test_drain_of_orm_jobs_against_plain_threads():
     report = run_bench("drain", "--jobs", "150", "--runs", "1", "--handler", "orm")
     check_conditions(report, "drain")
@@ -41,7 +40,6 @@ def test_drain_of_orm_jobs_against_plain_threads():
     assert is_quotient(report, "jobs_per_second", "floor_jobs_per_second")
 
 
-@pytest.mark.drill
 def test_drain_by_several_processes_against_one():
     report = run_bench("drain", "--jobs", "500", "--runs", "1", "--processes", "2", "--concurrency", "1")
     check_conditions(report, "drain")
@@ -50,7 +48,6 @@ def test_drain_by_several_processes_against_one():
     assert "floor_jobs_per_second" not in report
 
 
-@pytest.mark.drill
 @pytest.mark.parametrize("arguments", [(), ("--batch", "1"), ("--many",), ("--unique",), ("--unique", "--many")])
 def test_enqueue_with_a_last_batch_that_is_smaller(arguments):
     report = run_bench("enqueue", "--jobs", "150", "--runs", "3", *arguments)
@@ -61,7 +58,6 @@ def test_enqueue_with_a_last_batch_that_is_smaller(arguments):
 
 
 @pytest.mark.parametrize("arguments", [(), ("--no-listen",)])
-@pytest.mark.drill
 def test_latency_of_an_idle_worker(arguments):
     report = run_bench("latency", "--jobs", "8", "--gap-seconds", "0.02", *arguments)
     check_conditions(report, "latency")
@@ -71,7 +67,6 @@ def test_latency_of_an_idle_worker(arguments):
     assert report["commits_per_job"] > 1
 
 
-@pytest.mark.drill
 def test_large_backlog_against_a_small_one():
     report = run_bench("backlog", "--pending", "2000", "--small-pending", "200", "--claims", "5")
     check_conditions(report, "backlog")
@@ -81,7 +76,6 @@ def test_large_backlog_against_a_small_one():
     assert is_quotient(report, "p99_ms", "small_p99_ms")
 
 
-@pytest.mark.drill
 def test_churn_with_an_old_snapshot_in_the_middle():
     report = run_bench("churn", "--seconds", "16", "--old-snapshot-seconds", "3")
     check_conditions(report, "churn")
@@ -99,13 +93,11 @@ def test_churn_with_an_old_snapshot_in_the_middle():
     assert {"seconds", "jobs", "jobs_per_second", "p50_ms", "p99_ms", "dead_rows", "job_claim_bytes"} <= set(sample)
 
 
-@pytest.mark.drill
 def test_churn_without_a_snapshot_reports_no_snapshot_values():
     report = run_bench("churn", "--seconds", "4")
     assert [report[key] for key in report if key.startswith("snapshot_")] == [None] * 4
 
 
-@pytest.mark.drill
 def test_an_idle_worker():
     report = run_bench("idle", "--seconds", "5")
     check_conditions(report, "idle")
@@ -115,7 +107,6 @@ def test_an_idle_worker():
 
 
 @pytest.mark.parametrize("shape", ["chains", "group", "fan-in", "blocked", "one-chain", "one-sequence"])
-@pytest.mark.drill
 def test_workflows_against_plain_jobs(shape):
     report = run_bench("workflow", "--shape", shape, "--jobs", "300", "--runs", "1", "--processes", "2")
     check_conditions(report, "workflow")
@@ -128,7 +119,6 @@ def test_workflows_against_plain_jobs(shape):
 
 
 @pytest.mark.parametrize("shape", STEADY_OPTIONS)
-@pytest.mark.drill
 def test_steady_load_during_a_transaction(shape):
     report = run_bench("long-transaction", "--shape", shape, "--seconds", "10", "--rate", "100")
     check_conditions(report, "long-transaction")
@@ -137,7 +127,6 @@ def test_steady_load_during_a_transaction(shape):
     assert 0 < report["jobs_per_second"] == report["periods"][-1]["jobs_per_second"]
 
 
-@pytest.mark.drill
 def test_scheduler_tick_against_bare_statements():
     report = run_bench("schedules", "--schedules", "20", "--planned", "50", "--runs", "1")
     check_conditions(report, "schedules")
@@ -148,7 +137,6 @@ def test_scheduler_tick_against_bare_statements():
 
 
 @pytest.mark.parametrize("handler", ["keyed", "fair", "fair-single", "unused-limits"])
-@pytest.mark.drill
 def test_drain_with_limits_against_plain_jobs(handler):
     report = run_bench("drain", "--jobs", "1500", "--runs", "1", "--handler", handler)
     assert report["handler"] == handler
@@ -156,7 +144,6 @@ def test_drain_with_limits_against_plain_jobs(handler):
 
 
 @pytest.mark.parametrize("shape", ["tenant", "full-key", "parked"])
-@pytest.mark.drill
 def test_waits_with_and_without_a_backlog(shape):
     report = run_bench("isolation", "--shape", shape, "--pending", "20000", "--jobs", "20", "--runs", "1")
     check_conditions(report, "isolation")

@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from django_pgbroker.bench.report import BenchError
 from django_pgbroker.domain.states import JobState, Outcome
+from example_project.bench.report import BenchError
 from tests.bench.processes import PROJECT
 from tools.soak.database import check_server
 from tools.soak.ledger import Ledger

@@ -129,7 +129,6 @@ ALLOWED_USES = {
     "contrib/celery/moving/redis_target.py": {"eval"},  # the same
     "contrib/celery/moving/outbound.py": {"import_module"},  # a module of the package
     "contrib/celery/moving/rabbitmq_target.py": {"import_module"},  # modules of kombu and Celery that 5.4 lacks
-    "bench/worker_process.py": {"import_module"},  # a module of the package
 }
 
 

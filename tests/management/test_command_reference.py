@@ -17,7 +17,9 @@ from tests.management.commands import audit, run
 from tools.write_reference import COMMANDS_PAGE
 
 PAGE = COMMANDS_PAGE.read_text(encoding="utf-8")
-COMMAND_NAMES = sorted(name for name in get_commands() if name.startswith("pgbroker_"))
+COMMAND_NAMES = sorted(
+    name for name, app in get_commands().items() if app == "django_pgbroker" and name.startswith("pgbroker_")
+)
 
 
 def parsers_of(name: str) -> Iterator[tuple[str, argparse.ArgumentParser]]:

@@ -17,7 +17,9 @@ __all__ = ["declare", "tolerate_late_heartbeats"]
 
 pytestmark = pytest.mark.usefixtures("broker_database")
 
-COMMANDS = sorted(name for name in get_commands() if name.startswith("pgbroker_"))
+COMMANDS = sorted(
+    name for name, app in get_commands().items() if app == "django_pgbroker" and name.startswith("pgbroker_")
+)
 
 
 def test_no_command_prints_the_control_characters_of_stored_text():

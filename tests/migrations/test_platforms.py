@@ -86,7 +86,7 @@ for line in (
     except SystemExit:
         assert command == "doctor"
 assert (first.status(), second.result()) == (JobState.CANCELLED, 7)
-for command, *arguments in (["worker"], ["worker", "--processes=2"], ["worker", "--reload"], ["bench", "drain"]):
+for command, *arguments in (["worker"], ["worker", "--processes=2"], ["worker", "--reload"]):
     try:
         call_command(f"pgbroker_{command}", *arguments)
     except CommandError as error:

@@ -13,7 +13,6 @@ from django.core.management import CommandError, call_command, get_commands, loa
 
 #: For the commands that need arguments and have no usable example, or would keep running.
 ARGUMENTS = {
-    "pgbroker_bench": "--help",
     # Its examples would take the waiting tasks of any Redis on this machine.
     "pgbroker_move_tasks": shlex.join([f"redis+socket://{Path('missing.sock').resolve()}", "pgbroker://"]),
     "pgbroker_reaper": "--once",

@@ -15,9 +15,9 @@ import django
 from django.conf import settings
 from django.db import Error
 
-from django_pgbroker.bench.interrupts import sigterm_interrupts
-from django_pgbroker.bench.report import BenchError, read_environment
-from django_pgbroker.bench.scratch import scratch_database
+from example_project.bench.interrupts import sigterm_interrupts
+from example_project.bench.report import BenchError, read_environment
+from example_project.bench.scratch import scratch_database
 from example_project.settings import DATABASES
 from tools.soak.controller import Controller
 from tools.soak.database import check_server, read_server_settings

@@ -11,12 +11,12 @@ from pathlib import Path
 
 from django.db import connection
 
-from django_pgbroker.bench.interrupts import no_interrupts
-from django_pgbroker.bench.report import BenchError
-from django_pgbroker.bench.resource_usage import resident_mb
-from django_pgbroker.bench.scratch import open_bench_gateway
 from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.gateway import Gateway
+from example_project.bench.interrupts import no_interrupts
+from example_project.bench.report import BenchError
+from example_project.bench.resource_usage import resident_mb
+from example_project.bench.scratch import open_bench_gateway
 from tools.soak import database, retention
 from tools.soak.child import Child
 from tools.soak.ledger import Ledger

@@ -1,9 +1,9 @@
 """The queries with which the controller observes the scratch database."""
 
-from django_pgbroker.bench.report import BenchError
-from django_pgbroker.bench.resource_usage import read_dead_rows, read_sizes
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.store.gateway import Gateway
+from example_project.bench.report import BenchError
+from example_project.bench.resource_usage import read_dead_rows, read_sizes
 
 _SETTINGS = ["autovacuum", "fsync", "synchronous_commit", "shared_buffers", "max_wal_size", "autovacuum_naptime"]
 

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
-from django_pgbroker.bench.report import milliseconds
+from example_project.bench.report import milliseconds
 from tools.soak.plan import PHASES, Plan
 
 type Figures = dict[str, Any]

@@ -11,12 +11,12 @@ from unittest.mock import patch
 
 from psycopg.sql import SQL, Identifier
 
-from django_pgbroker.bench.report import BenchError
 from django_pgbroker.maintenance.retention import PartitionPruner
 from django_pgbroker.maintenance.tables import Partitioner
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.partitions import OldPartition, Partition, list_partitions
 from django_pgbroker.store.retention import find_old_partitions
+from example_project.bench.report import BenchError
 from tools.soak.plan import Plan
 
 _MINIMUM_AGE = " - interval '24 hours'"

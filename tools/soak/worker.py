@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 from django.core.management import call_command
 
-from django_pgbroker.bench.worker_process import ReportingWorker
+from example_project.bench.worker_process import ReportingWorker
 from tools.soak.jobs import register
 from tools.soak.plan import Plan
 from tools.soak.retention import short_retention

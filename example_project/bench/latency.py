@@ -7,16 +7,16 @@ from dataclasses import dataclass
 
 from django.db import connections, transaction
 
-from django_pgbroker.bench.handlers import ARGUMENTS
-from django_pgbroker.bench.report import BenchError, Report, milliseconds
-from django_pgbroker.bench.resource_usage import count_transactions
-from django_pgbroker.bench.scratch import JOB_TYPE
-from django_pgbroker.bench.worker_process import WorkerConfig
-from django_pgbroker.bench.workers import WorkerProcess, read_pipe, start_workers
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.operations.enqueue.api import enqueue
 from django_pgbroker.runtime.db.notifier import close_notifier
 from django_pgbroker.store.gateway import Gateway
+from example_project.bench.handlers import ARGUMENTS
+from example_project.bench.report import BenchError, Report, milliseconds
+from example_project.bench.resource_usage import count_transactions
+from example_project.bench.scratch import JOB_TYPE
+from example_project.bench.worker_process import WorkerConfig
+from example_project.bench.workers import WorkerProcess, read_pipe, start_workers
 
 #: Factors of the mean gap. The default of 70 ms gives 20 to 120 ms.
 _MIN_GAP = 2 / 7

@@ -6,13 +6,13 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from django_pgbroker.bench.report import Report, milliseconds
-from django_pgbroker.bench.resource_usage import read_dead_rows, read_sizes, size_of_job
-from django_pgbroker.bench.scratch import QUEUE, add_jobs, open_bench_gateway, prepare_claim
-from django_pgbroker.bench.worker_process import WorkerConfig
-from django_pgbroker.bench.workers import WorkerProcess, count_completed, read_pipe, start_workers
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.store.gateway import Gateway
+from example_project.bench.report import Report, milliseconds
+from example_project.bench.resource_usage import read_dead_rows, read_sizes, size_of_job
+from example_project.bench.scratch import QUEUE, add_jobs, open_bench_gateway, prepare_claim
+from example_project.bench.worker_process import WorkerConfig
+from example_project.bench.workers import WorkerProcess, count_completed, read_pipe, start_workers
 
 #: When the backlog falls below the minimum, it is refilled in batches up to the maximum.
 _MIN_JOBS = 20_000

@@ -4,16 +4,16 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from django_pgbroker.bench.baselines import seconds_of_drain
-from django_pgbroker.bench.report import Report, median_of, rounded
-from django_pgbroker.bench.resource_usage import fetch_value
-from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, add_jobs, seed
-from django_pgbroker.bench.worker_process import WorkerConfig
-from django_pgbroker.bench.workers import start_workers, wait_until_completed
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.operations.actions.queues import pause_queue, resume_queue
 from django_pgbroker.runtime.db.notifier import notify_workers
 from django_pgbroker.store.gateway import Gateway
+from example_project.bench.baselines import seconds_of_drain
+from example_project.bench.report import Report, median_of, rounded
+from example_project.bench.resource_usage import fetch_value
+from example_project.bench.scratch import JOB_TYPE, QUEUE, add_jobs, seed
+from example_project.bench.worker_process import WorkerConfig
+from example_project.bench.workers import start_workers, wait_until_completed
 
 #: The number of jobs in a chain.
 CHAIN_LENGTH = 10

@@ -9,12 +9,12 @@ from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
 from typing import Any
 
-from django_pgbroker.bench.interrupts import deferring_interrupts, no_interrupts
-from django_pgbroker.bench.report import BenchError
-from django_pgbroker.bench.worker_process import WorkerConfig, run_worker
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.store.gateway import Gateway
+from example_project.bench.interrupts import deferring_interrupts, no_interrupts
+from example_project.bench.report import BenchError
+from example_project.bench.worker_process import WorkerConfig, run_worker
 
 #: The time allowed for start-up, plus an allowance per process for machines with few CPUs.
 _READY_SECONDS = 60.0

@@ -12,9 +12,6 @@ from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.test.utils import override_settings
 
-from django_pgbroker.bench.handlers import do_nothing, make_arguments
-from django_pgbroker.bench.interrupts import no_interrupts
-from django_pgbroker.bench.report import BenchError
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.registry import JobType, registry
@@ -25,6 +22,9 @@ from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.names import find_job_type_ids, find_queue_ids
 from django_pgbroker.worker.platforms import refuse_windows
+from example_project.bench.handlers import do_nothing, make_arguments
+from example_project.bench.interrupts import no_interrupts
+from example_project.bench.report import BenchError
 
 QUEUE = "bench"
 SMALL_QUEUE = "bench_small"

@@ -11,27 +11,27 @@ import psycopg
 from django.core.management.base import CommandError
 from django.db import Error, connections
 
-from django_pgbroker.bench.backlog import BATCH, measure_backlog
-from django_pgbroker.bench.baselines import baseline_statements
-from django_pgbroker.bench.churn import measure_churn
-from django_pgbroker.bench.drain import HANDLERS, measure_workers
-from django_pgbroker.bench.enqueue import measure_enqueue
-from django_pgbroker.bench.idle import measure_idle
-from django_pgbroker.bench.interrupts import sigterm_interrupts
-from django_pgbroker.bench.isolation import BACKLOGS, measure_isolation
-from django_pgbroker.bench.latency import measure_latency
-from django_pgbroker.bench.long_transaction import measure_long_transaction
-from django_pgbroker.bench.report import Report, read_environment
-from django_pgbroker.bench.schedules import measure_schedules
-from django_pgbroker.bench.scratch import scratch_database
-from django_pgbroker.bench.worker_process import STEADY_OPTIONS
-from django_pgbroker.bench.workflow import SHAPES, measure_workflow
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.management.base import PrintableCommand
 from django_pgbroker.management.errors import INTERRUPTED
 from django_pgbroker.operations.schedules.tick_transaction import MAX_PLAIN_OCCURRENCES
+from example_project.bench.backlog import BATCH, measure_backlog
+from example_project.bench.baselines import baseline_statements
+from example_project.bench.churn import measure_churn
+from example_project.bench.drain import HANDLERS, measure_workers
+from example_project.bench.enqueue import measure_enqueue
+from example_project.bench.idle import measure_idle
+from example_project.bench.interrupts import sigterm_interrupts
+from example_project.bench.isolation import BACKLOGS, measure_isolation
+from example_project.bench.latency import measure_latency
+from example_project.bench.long_transaction import measure_long_transaction
+from example_project.bench.report import Report, read_environment
+from example_project.bench.schedules import measure_schedules
+from example_project.bench.scratch import scratch_database
+from example_project.bench.worker_process import STEADY_OPTIONS
+from example_project.bench.workflow import SHAPES, measure_workflow
 
 _DAY_SECONDS = 86_400
 

@@ -8,14 +8,14 @@ from typing import Any
 
 from django.db import connections
 
-from django_pgbroker.bench.handlers import ARGUMENTS, Handler
-from django_pgbroker.bench.report import BenchError
-from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, seed
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.claim import claim_params
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.names import find_job_type_ids, find_queue_ids
 from django_pgbroker.store.statement import statement
+from example_project.bench.handlers import ARGUMENTS, Handler
+from example_project.bench.report import BenchError
+from example_project.bench.scratch import JOB_TYPE, QUEUE, seed
 
 _BATCH = 200
 

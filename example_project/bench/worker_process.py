@@ -13,17 +13,6 @@ from typing import Any
 import django
 from django.db import connections
 
-from django_pgbroker.bench.handlers import (
-    do_nothing,
-    do_nothing_async,
-    make_clock_handler,
-    make_failing_handler,
-    make_orm_handler,
-    make_probe_handler,
-    make_steady_handler,
-    work_briefly,
-)
-from django_pgbroker.bench.scratch import HELD_TYPE, JOB_TYPE, QUEUE, settings_for_bench
 from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.domain.limits.rules import Concurrency, RateLimit
 from django_pgbroker.maintenance.tables import Reindexer
@@ -33,9 +22,20 @@ from django_pgbroker.worker.health import HealthServer
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
 from django_pgbroker.worker.session import Session
 from django_pgbroker.worker.worker import Worker
+from example_project.bench.handlers import (
+    do_nothing,
+    do_nothing_async,
+    make_clock_handler,
+    make_failing_handler,
+    make_orm_handler,
+    make_probe_handler,
+    make_steady_handler,
+    work_briefly,
+)
+from example_project.bench.scratch import HELD_TYPE, JOB_TYPE, QUEUE, settings_for_bench
 
 #: Importing this module registers the job type, both here and in child processes.
-PROCESS_JOB = "django_pgbroker.bench.process_job"
+PROCESS_JOB = "example_project.bench.process_job"
 
 #: The built-in middleware that the ``middleware`` benchmark enables.
 BUILT_IN_MIDDLEWARE = [

@@ -5,20 +5,20 @@ from dataclasses import dataclass
 from statistics import mean
 from time import perf_counter
 
-from django_pgbroker.bench.report import BenchError, Report, milliseconds
-from django_pgbroker.bench.resource_usage import count_heap_fetches
-from django_pgbroker.bench.scratch import (
+from django_pgbroker.domain.formatting import counted
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.store.acknowledge import acknowledge_jobs
+from django_pgbroker.store.gateway import Gateway
+from example_project.bench.report import BenchError, Report, milliseconds
+from example_project.bench.resource_usage import count_heap_fetches
+from example_project.bench.scratch import (
     QUEUE,
     SMALL_QUEUE,
     add_jobs,
     empty_tables,
     prepare_claim,
 )
-from django_pgbroker.domain.formatting import counted
-from django_pgbroker.domain.records import AttemptResult, ClaimedJob
-from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.store.gateway import Gateway
 
 BATCH = 100
 

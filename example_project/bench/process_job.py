@@ -1,9 +1,9 @@
 """The job type of the ``process`` benchmark. Child processes register it by importing this module."""
 
-from django_pgbroker.bench.handlers import do_nothing
-from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.registry import JobType, registry
+from example_project.bench.handlers import do_nothing
+from example_project.bench.scratch import JOB_TYPE, QUEUE
 
 
 def do_nothing_in_child(recipient: str, note: str) -> None:

@@ -9,16 +9,16 @@ from time import perf_counter
 
 from django.db import connections, transaction
 
-from django_pgbroker.bench.baselines import record_statements
-from django_pgbroker.bench.handlers import ARGUMENTS, do_nothing, make_arguments
-from django_pgbroker.bench.report import Report, median_of, rounded
-from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.operations.enqueue.api import enqueue
 from django_pgbroker.operations.job_types import Producer
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.names import declare_names
 from django_pgbroker.store.gateway import Gateway
+from example_project.bench.baselines import record_statements
+from example_project.bench.handlers import ARGUMENTS, do_nothing, make_arguments
+from example_project.bench.report import Report, median_of, rounded
+from example_project.bench.scratch import JOB_TYPE, QUEUE
 
 _UNIQUE_TYPE = "pgbroker_bench.unique"
 

@@ -4,11 +4,11 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from django_pgbroker.bench.report import BenchError, Report
-from django_pgbroker.bench.resource_usage import count_transactions, cpu_seconds, resident_mb
-from django_pgbroker.bench.worker_process import WorkerConfig
-from django_pgbroker.bench.workers import WorkerProcess, start_workers
 from django_pgbroker.store.gateway import Gateway
+from example_project.bench.report import BenchError, Report
+from example_project.bench.resource_usage import count_transactions, cpu_seconds, resident_mb
+from example_project.bench.worker_process import WorkerConfig
+from example_project.bench.workers import WorkerProcess, start_workers
 
 #: An idle session flushes its statistics within ten seconds, and by then the worker polls rarely.
 _WARM_UP_SECONDS = 12.0

@@ -5,18 +5,18 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
-from django_pgbroker.bench.baselines import drain_by_statements, run_in_plain_threads, seconds_of_drain
-from django_pgbroker.bench.handlers import FAILS_EVERY, LAST_FAILURE, make_atomic_handler, make_orm_handler, make_rows
-from django_pgbroker.bench.report import Report, median_of, rounded
-from django_pgbroker.bench.resource_usage import fetch_value, resident_mb
-from django_pgbroker.bench.scratch import QUEUE, add_suspended_jobs, add_tenants, reset_limits, seed
-from django_pgbroker.bench.worker_process import WorkerConfig
-from django_pgbroker.bench.workers import start_workers, wait_until_completed
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.operations.actions.queues import pause_queue, resume_queue
 from django_pgbroker.runtime.db.notifier import notify_workers
 from django_pgbroker.store.gateway import Gateway
+from example_project.bench.baselines import drain_by_statements, run_in_plain_threads, seconds_of_drain
+from example_project.bench.handlers import FAILS_EVERY, LAST_FAILURE, make_atomic_handler, make_orm_handler, make_rows
+from example_project.bench.report import Report, median_of, rounded
+from example_project.bench.resource_usage import fetch_value, resident_mb
+from example_project.bench.scratch import QUEUE, add_suspended_jobs, add_tenants, reset_limits, seed
+from example_project.bench.worker_process import WorkerConfig
+from example_project.bench.workers import start_workers, wait_until_completed
 
 _ACTOR = "pgbroker_bench"
 _WAL_POSITION = "select pg_wal_lsn_diff(pg_current_wal_insert_lsn(), '0/0')::float8"

@@ -8,9 +8,14 @@ from typing import Any
 
 from django.db import transaction
 
-from django_pgbroker.bench.handlers import make_arguments
-from django_pgbroker.bench.report import BenchError, Report, median_of, milliseconds, rounded
-from django_pgbroker.bench.scratch import (
+from django_pgbroker.domain.formatting import counted
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.operations.enqueue.api import enqueue
+from django_pgbroker.runtime.db.notifier import notify_workers
+from django_pgbroker.store.gateway import Gateway
+from example_project.bench.handlers import make_arguments
+from example_project.bench.report import BenchError, Report, median_of, milliseconds, rounded
+from example_project.bench.scratch import (
     HELD_TYPE,
     JOB_TYPE,
     QUEUE,
@@ -19,13 +24,8 @@ from django_pgbroker.bench.scratch import (
     empty_tables,
     reset_limits,
 )
-from django_pgbroker.bench.worker_process import WorkerConfig
-from django_pgbroker.bench.workers import WorkerProcess, read_pipe, start_workers
-from django_pgbroker.domain.formatting import counted
-from django_pgbroker.domain.states import JobState
-from django_pgbroker.operations.enqueue.api import enqueue
-from django_pgbroker.runtime.db.notifier import notify_workers
-from django_pgbroker.store.gateway import Gateway
+from example_project.bench.worker_process import WorkerConfig
+from example_project.bench.workers import WorkerProcess, read_pipe, start_workers
 
 BACKLOGS = ("tenant", "full-key", "parked")
 

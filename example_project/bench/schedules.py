@@ -9,17 +9,17 @@ from time import perf_counter
 
 from django.db import connections, transaction
 
-from django_pgbroker.bench.baselines import record_statements
-from django_pgbroker.bench.handlers import ARGUMENTS
-from django_pgbroker.bench.report import BenchError, Report, median_of, milliseconds, rounded
-from django_pgbroker.bench.resource_usage import fetch_value
-from django_pgbroker.bench.scratch import JOB_TYPE
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.schedules.spec import read_schedule
 from django_pgbroker.operations.schedules.scheduler import create_due_occurrences
 from django_pgbroker.operations.schedules.tick_transaction import MAX_PLAIN_OCCURRENCES
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.schedules.occurrences import has_due_schedules
+from example_project.bench.baselines import record_statements
+from example_project.bench.handlers import ARGUMENTS
+from example_project.bench.report import BenchError, Report, median_of, milliseconds, rounded
+from example_project.bench.resource_usage import fetch_value
+from example_project.bench.scratch import JOB_TYPE
 
 _IDLE_TICKS = 200
 

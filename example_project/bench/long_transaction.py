@@ -6,17 +6,17 @@ from contextlib import closing
 from dataclasses import dataclass, replace
 from typing import Any
 
-from django_pgbroker.bench.handlers import make_timed_arguments
-from django_pgbroker.bench.report import Report, milliseconds
-from django_pgbroker.bench.scratch import JOB_TYPE, add_tenants, open_bench_gateway, reset_limits
-from django_pgbroker.bench.worker_process import STEADY_KEYS, STEADY_OPTIONS, WorkerConfig
-from django_pgbroker.bench.workers import WorkerProcess, read_pipe, start_workers
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.options import JobOptions
 from django_pgbroker.operations.enqueue.api import enqueue_jobs
 from django_pgbroker.operations.enqueue.prepare import prepare_job
 from django_pgbroker.registry import registry
 from django_pgbroker.store.gateway import Gateway
+from example_project.bench.handlers import make_timed_arguments
+from example_project.bench.report import Report, milliseconds
+from example_project.bench.scratch import JOB_TYPE, add_tenants, open_bench_gateway, reset_limits
+from example_project.bench.worker_process import STEADY_KEYS, STEADY_OPTIONS, WorkerConfig
+from example_project.bench.workers import WorkerProcess, read_pipe, start_workers
 
 _TENANTS = 17
 
