@@ -1,12 +1,10 @@
 """Users see plain names, and the names that were released keep working."""
 
-import json
 from datetime import UTC, datetime
-from io import StringIO
 
 import pytest
 from django.contrib.auth.models import Permission
-from django.core.management import call_command, load_command_class
+from django.core.management import load_command_class
 from django.core.management.commands import shell
 from django.core.management.sql import emit_post_migrate_signal
 
@@ -66,21 +64,6 @@ def test_a_renamed_event_keeps_its_released_name_for_handlers_and_searches(caplo
     [record] = caplog.records
     assert (record.event, record.fields) == ("turn.settled", {"worker": 7})
     assert record.getMessage() == "worker.commit_recovered: Recovered. (worker=7 event=turn.settled)"
-
-
-@pytest.mark.django_db(transaction=True)
-def test_the_doctor_shows_plain_names_and_keeps_the_json_topics():
-    def run(*arguments):
-        with pytest.raises(SystemExit):  # No worker is running.
-            call_command("pgbroker_doctor", *arguments, stdout=(output := StringIO()))
-        return output.getvalue()
-
-    names = {finding["topic"]: finding["name"] for finding in json.loads(run("--json"))["findings"]}
-    shown = {line.split()[1] for line in run().splitlines()}
-
-    assert (names["duties"], names["exit_signs"], names["workers"]) == ("maintenance", "scaling", "workers")
-    assert set(names.values()) <= shown
-    assert shown.isdisjoint({"duties", "exit_signs"})
 
 
 @pytest.mark.django_db(transaction=True)

@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.usefixtures("roles"), pytest.mark.oldest]
 
 
 def is_exit_sign(topic):
-    return topic in check("exit_signs").figures["signs"]
+    return topic in check("scaling").figures["signs"]
 
 
 @pytest.mark.parametrize(
@@ -41,7 +41,7 @@ def test_the_wal_rate_covers_the_writes_since_the_last_checkpoint(monkeypatch):
     assert (found.level, is_exit_sign("wal_rate")) == ("warning", True)
 
 
-@pytest.mark.parametrize(("seconds", "level"), [(1, "ok"), (6, "warning"), (31, "alarm"), (None, "unseen")])
+@pytest.mark.parametrize(("seconds", "level"), [(1, "ok"), (6, "warning"), (31, "alarm"), (None, "incomplete")])
 def test_replication_lag_is_that_of_the_slowest_standby(monkeypatch, seconds, level):
     monkeypatch.setattr(
         capacity, "read_replication_lag", lambda _: [StandbyLag("a", 0, 0), StandbyLag("b", seconds, 9)]
@@ -49,7 +49,7 @@ def test_replication_lag_is_that_of_the_slowest_standby(monkeypatch, seconds, le
     assert (check("replication_lag").level, is_exit_sign("replication_lag")) == (level, level in {"warning", "alarm"})
 
 
-@pytest.mark.parametrize(("seconds", "level"), [(60, "ok"), (601, "warning"), (3601, "alarm"), (None, "unseen")])
+@pytest.mark.parametrize(("seconds", "level"), [(60, "ok"), (601, "warning"), (3601, "alarm"), (None, "incomplete")])
 def test_vacuum_level_depends_on_duration(monkeypatch, seconds, level):
     monkeypatch.setattr(tables, "read_vacuums", lambda _: [RunningVacuum("job", seconds, 0.5, "scanning heap")])
     assert check("vacuums").level == level

@@ -18,7 +18,7 @@ from psycopg import sql
 from django_pgbroker.management.commands.pgbroker_doctor import Command
 from django_pgbroker.operations.doctor import runner, server, sessions, tables
 from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level
-from django_pgbroker.operations.doctor.runner import CHECKS, DISPLAY_NAMES, Diagnosis
+from django_pgbroker.operations.doctor.runner import CHECKS, Diagnosis
 from django_pgbroker.operations.doctor.schema import EXPECTED_INDEXES
 from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.doctor import inspect_indexes
@@ -57,7 +57,7 @@ SERVER_TOPICS = {
     "notify_queue",
     "wal_rate",
     "replication_lag",
-    "exit_signs",
+    "scaling",
 }
 
 STATUS = {"ok": 0, "warning": 1, "alarm": 2}
@@ -175,9 +175,9 @@ def test_session_with_an_old_snapshot_is_reported_with_a_remedy(subject, other_g
     with other_gateway.transaction():
         other_gateway.connection.execute("select pg_current_xact_id(), 1 from pgbroker.job limit 1")
         pid = str(other_gateway.connection.info.backend_pid)
-        young = run_check("horizon", subject)
+        young = run_check("old_snapshots", subject)
         monkeypatch.setattr(sessions, "_OPEN_WARNING_SECONDS", 0.0)
-        old = run_check("horizon", subject)
+        old = run_check("old_snapshots", subject)
     (holder,) = [each for each in young.figures["holders"] if each["holder"] == pid]
 
     assert (holder["kind"], holder["who"], holder["state"]) == ("session", "pgbroker test rival", "idle in transaction")
@@ -267,7 +267,7 @@ def test_partitions_past_retention_are_reported(subject):
 def test_missing_workers_stalled_maintenance_and_unknown_types_are_reported(subject, rows):
     queue = factories.QueueFactory(name="default")
     rows.run("update pgbroker.queue set sampled_at = now() - interval '1 hour', pending_count = 3")
-    assert (run_check("workers", subject).level, run_check("duties", subject).level) == (Level.ALARM, Level.ALARM)
+    assert (run_check("workers", subject).level, run_check("maintenance", subject).level) == (Level.ALARM, Level.ALARM)
 
     factories.WorkerFactory(heartbeat_at=timezone.now())
     factories.JobFactory(job_type=factories.JobTypeFactory(name="old.type"), queue=queue)
@@ -361,8 +361,8 @@ def test_unprivileged_role_reports_the_checks_it_cannot_run(subject, other_gatew
         rows.run("drop owned by pgbroker_test_viewer")
         rows.run("drop role pgbroker_test_viewer")
 
-    unseen = {topic for topic, finding in found.items() if finding.level is Level.UNSEEN}
-    assert unseen == {
+    incomplete = {topic for topic, finding in found.items() if finding.level is Level.INCOMPLETE}
+    assert incomplete == {
         "claim_plan",
         "payload_size",
         "default_partitions",
@@ -372,21 +372,21 @@ def test_unprivileged_role_reports_the_checks_it_cannot_run(subject, other_gatew
         "stalled_jobs",
         "quarantine",
         "retention",
-        "rights",
+        "privileges",
         "versions",
     }
-    assert "GRANT pg_read_all_stats" in found["rights"].remedy
+    assert "GRANT pg_read_all_stats" in found["privileges"].remedy
     assert "permission denied" in found["claim_plan"].summary
-    holder = found["horizon"].figures["holders"][0]
+    holder = found["old_snapshots"].figures["holders"][0]
     assert (holder["open_seconds"], holder["transaction_age"] >= 0) == (None, True)
 
 
-def test_overall_level_is_the_worst_finding_and_ignores_unseen():
+def test_overall_level_is_the_worst_finding_and_ignores_incomplete():
     def level_of(*levels):
         return Diagnosis({str(number): Finding(level, "") for number, level in enumerate(levels)}).level
 
-    assert level_of(Level.OK, Level.UNSEEN) is Level.OK
-    assert level_of(Level.UNSEEN, Level.WARNING) is Level.WARNING
+    assert level_of(Level.OK, Level.INCOMPLETE) is Level.OK
+    assert level_of(Level.INCOMPLETE, Level.WARNING) is Level.WARNING
     assert level_of(Level.ALARM, Level.WARNING, Level.OK) is Level.ALARM
 
 
@@ -406,8 +406,7 @@ def test_unknown_or_unmigrated_database_is_an_error(rows):
 def test_documentation_lists_every_topic():
     page = (Path(__file__).parents[2] / "docs/reference/events.md").read_text(encoding="utf-8")
     table = page.partition("## Doctor checks")[2].partition("With `--json`")[0]
-    assert re.findall(r"^\| `(\w+)` \|", table, re.MULTILINE) == [DISPLAY_NAMES.get(key, key) for key in CHECKS]
-    assert all(f"| `{name}` | `{topic}` |" in page for topic, name in DISPLAY_NAMES.items())
+    assert re.findall(r"^\| `(\w+)` \|", table, re.MULTILINE) == list(CHECKS)
 
 
 def test_the_help_explains_the_exit_status_and_the_json():

@@ -19,7 +19,7 @@ YEAR = timedelta(days=365)
 
 @pytest.fixture
 def run_check(schedules):
-    return lambda: CHECKS["silent_schedules"](CheckContext("default", schedules.rows.gateway))
+    return lambda: CHECKS["stalled_schedules"](CheckContext("default", schedules.rows.gateway))
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.usefixtures("without_autovacuum")
 
 @pytest.fixture
 def run_check(rows):
-    return lambda: CHECKS["untaken_types"](CheckContext("default", rows.gateway))
+    return lambda: CHECKS["unserved_types"](CheckContext("default", rows.gateway))
 
 
 @pytest.fixture

@@ -123,10 +123,10 @@ def test_doctor_count_is_bounded_and_skips_finished_jobs(flow, tick, run_check):
     assert run_check(limit=3).figures == {"held": 1, "jobs": held[-1:], "has_more": False}
 
 
-def test_doctor_reports_unseen_after_an_incomplete_scan(flow, tick, run_check):
+def test_doctor_reports_an_incomplete_scan(flow, tick, run_check):
     flow.child(flow.job())
     ended, held = hold(flow, 2)
     tick(DependencyUpdater())
     flow.end(ended, JobState.CANCELLED)
-    assert run_check(limit=1).level is Level.UNSEEN
+    assert run_check(limit=1).level is Level.INCOMPLETE
     assert run_check().figures["jobs"] == [held]

@@ -81,13 +81,13 @@ def test_the_doctor_reports_a_lagging_standby(site, standby):
     site.run("python manage.py pgbroker_dbroles apply")
     site.db.sql("create role monitor login in role pgbroker_reader")
     hidden = site.doctor("PGUSER=monitor")["replication_lag"]
-    assert hidden["level"] == "unseen"
+    assert hidden["level"] == "incomplete"
     assert hidden["figures"]["standbys"] == [{"name": "standby", "lag_seconds": None, "lag_bytes": None}]
 
     site.db.sql("grant pg_read_all_stats to monitor")
     found = site.doctor("PGUSER=monitor")
     assert found["replication_lag"]["figures"]["standbys"][0]["lag_bytes"] > 0
-    assert "replication_lag" in found["exit_signs"]["figures"]["signs"]
+    assert "replication_lag" in found["scaling"]["figures"]["signs"]
 
     with suppress(SerializationFailure):  # After a long pause, the replay can cancel the statement that resumed it.
         standby.sql("select pg_wal_replay_resume()")

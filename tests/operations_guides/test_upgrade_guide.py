@@ -26,7 +26,7 @@ def test_upgrade_roll_back_and_migrate_again(deploy, release):
         return replacements
 
     running = roll_out(ROOT, "Upgrade")
-    assert [each for each in site.doctor().values() if each["level"] == "unseen"] == []
+    assert [each for each in site.doctor().values() if each["level"] == "incomplete"] == []
     running = roll_out(release, "Roll back")
     is_schema_newer = site.db.sql(migrations) != released
     assert site.doctor()["migrations"]["level"] == ("warning" if is_schema_newer else "ok")

@@ -39,8 +39,8 @@ def test_recover_from_a_long_transaction(deploy):
     kept = site.db.one(KEPT)
     site.db.sql("vacuum analyze pgbroker.job")
     found, pid = site.doctor(), forgotten.info.backend_pid
-    assert str(pid) in [each["holder"] for each in found["horizon"]["figures"]["holders"]]
-    assert "dead_rows" in found["exit_signs"]["figures"]["signs"]
+    assert str(pid) in [each["holder"] for each in found["old_snapshots"]["figures"]["holders"]]
+    assert "dead_rows" in found["scaling"]["figures"]["signs"]
 
     age = site.db.one(f"select (now() - xact_start)::text from pg_stat_activity where pid = {pid}")
     assert site.db.sql(read_block("run/postgresql", "End long transactions", "sql").replace("10 minutes", age)) == [pid]

@@ -90,8 +90,8 @@ def test_doctor_runs_same_checks_as_on_direct_connection(bouncer, declare, setti
     settings.PGBROKER = POOLED
     with routed_through(bouncer):
         through = run_checks().findings
-    unseen = {topic for topic, finding in directly.items() if finding.level is Level.UNSEEN}
-    assert {topic for topic, finding in through.items() if finding.level is Level.UNSEEN} == unseen
+    unseen = {topic for topic, finding in directly.items() if finding.level is Level.INCOMPLETE}
+    assert {topic for topic, finding in through.items() if finding.level is Level.INCOMPLETE} == unseen
     assert through["claim_plan"].level is directly["claim_plan"].level is Level.OK
     assert all(states == CLEAN for states in read_session_states(bouncer).values())
 

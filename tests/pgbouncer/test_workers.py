@@ -199,7 +199,7 @@ def test_migrate_worker_and_doctor_run_through_pooler_on_new_database(bouncer, r
             process = ManageProcess(arguments, {"TRANSACTION_POOLER": True}, database, more)
             assert process.wait(60) == 0 or arguments == ("pgbroker_doctor",), process.output
         assert "partitions" in process.output
-        assert not process.has_logged("\nunseen"), process.output
+        assert not process.has_logged("\nincomplete"), process.output
     finally:
         bouncer.kill()
         rows.run("drop database pgbroker_pooled with (force)")

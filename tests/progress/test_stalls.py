@@ -269,7 +269,7 @@ def test_all_reports_agree_on_whether_a_queue_has_a_worker(site, worker, change,
     }
     assert (answers, diagnose(site, "unserved_queues").level) == ({level is not Level.OK}, level)
     assert site.check() == []
-    assert diagnose(site, "untaken_types").level is Level.OK
+    assert diagnose(site, "unserved_types").level is Level.OK
     site.advance(minutes=3)
     assert len(site.check()) == emails
     assert diagnose(site, "unserved_queues").level is (Level.WARNING if emails else level)

@@ -14,14 +14,12 @@ from django_pgbroker.domain.text import make_printable
 from django_pgbroker.management.base import DatabaseCommand
 from django_pgbroker.management.output.text import align_columns
 from django_pgbroker.operations.doctor.finding import Level
-from django_pgbroker.operations.doctor.runner import DISPLAY_NAMES, Diagnosis, run_checks
+from django_pgbroker.operations.doctor.runner import Diagnosis, run_checks
 
 #: The exit status if no check could run.
 _FAILED = 3
 
 _EXIT_STATUS = {Level.OK: 0, Level.WARNING: 1, Level.ALARM: 2}
-
-_LEVEL_NAMES = {Level.UNSEEN: "incomplete"}
 
 JSON_HELP = """
 exit status:
@@ -34,17 +32,17 @@ exit status:
   database  The database alias.
   level     The most severe level found: ok, warning or alarm.
   findings  A list of objects with these keys:
-    topic    The key of the check.
-    name     The name of the check in the text output and the documentation.
-    level    ok, unseen, notice, warning or alarm.
+    topic    The name of the check.
+    name     The same as topic.
+    level    ok, incomplete, notice, warning or alarm.
     summary  The finding, as text.
     remedy   The suggested fix. Empty if there is nothing to do.
     figures  Data specific to the topic. Seconds, bytes and counts are numbers.
 
-"unseen", shown as "incomplete" in the text, means that a check could not run in
-full, usually because the database role lacks a privilege. "notice" reports
-failing jobs and the dashboard's other problems. Neither affects the exit
-status. The topics and their thresholds are listed in docs/reference/events.md.
+"incomplete" means that a check could not run in full, usually because the
+database role lacks a privilege. "notice" reports failing jobs and the
+dashboard's other problems. Neither affects the exit status. The topics and
+their thresholds are listed in docs/reference/events.md.
 """
 
 
@@ -87,7 +85,7 @@ def _as_json(alias: str, diagnosis: Diagnosis) -> dict[str, Any]:
         "findings": [
             {
                 "topic": topic,
-                "name": DISPLAY_NAMES.get(topic, topic),
+                "name": topic,
                 "level": finding.level,
                 "summary": finding.summary,
                 "remedy": finding.remedy,
@@ -99,10 +97,7 @@ def _as_json(alias: str, diagnosis: Diagnosis) -> dict[str, Any]:
 
 
 def _as_lines(diagnosis: Diagnosis) -> list[str]:
-    rows = [
-        (_LEVEL_NAMES.get(finding.level, finding.level.value), DISPLAY_NAMES.get(topic, topic), finding.summary)
-        for topic, finding in diagnosis.findings.items()
-    ]
+    rows = [(finding.level.value, topic, finding.summary) for topic, finding in diagnosis.findings.items()]
     head, *aligned = align_columns(("level", "check", "finding"), rows)
     indent = " " * head.index("finding")
     lines = [head]
@@ -113,6 +108,6 @@ def _as_lines(diagnosis: Diagnosis) -> list[str]:
     counts = {level: sum(finding.level is level for finding in diagnosis.findings.values()) for level in Level}
     totals = [counted(counts[level], level.value) for level in (Level.ALARM, Level.WARNING)]
     totals += [counted(counts[Level.NOTICE], "notice")] if counts[Level.NOTICE] else []
-    totals += [f"{counts[Level.UNSEEN]} incomplete"] if counts[Level.UNSEEN] else []
+    totals += [f"{counts[Level.INCOMPLETE]} incomplete"] if counts[Level.INCOMPLETE] else []
     lines.append(", ".join([*totals, f"{counts[Level.OK]} ok"]))
     return lines

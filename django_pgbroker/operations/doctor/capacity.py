@@ -57,10 +57,12 @@ def check_replication_lag(context: CheckContext) -> Finding:
         return Finding(Level.OK, "No standbys are connected.", figures=figures)
     name, seconds, size = max(standbys, key=lambda standby: (standby.lag_seconds or 0, standby.lag_bytes or 0))
     if size is None:
-        return Finding(Level.UNSEEN, "This role cannot see replication lag.", "Grant it pg_read_all_stats.", figures)
+        return Finding(
+            Level.INCOMPLETE, "This role cannot see replication lag.", "Grant it pg_read_all_stats.", figures
+        )
     if seconds is None:
         summary = f"Standby {name} is {describe_bytes(size)} behind and has not reported its lag in seconds yet."
-        return Finding(Level.UNSEEN, summary, "Run the doctor again in a minute.", figures)
+        return Finding(Level.INCOMPLETE, summary, "Run the doctor again in a minute.", figures)
     level = level_for(seconds, _LAG_WARNING_SECONDS, _LAG_ALARM_SECONDS)
     remedy = (
         "Check the standby's network and disk, and look for queries on it that delay replay. See the `wal_rate` check. "

@@ -9,20 +9,20 @@ from django_pgbroker.store.gateway import Gateway
 
 
 class Level(StrEnum):
-    """The severity of a finding. ``UNSEEN`` means that the check could not run in full.
+    """The severity of a finding. ``INCOMPLETE`` means that the check could not run in full.
 
     A ``NOTICE`` is about the application's jobs and not about the installation. Neither affects the overall level.
     """
 
     OK = "ok"
-    UNSEEN = "unseen"
+    INCOMPLETE = "incomplete"
     NOTICE = "notice"
     WARNING = "warning"
     ALARM = "alarm"
 
 
 #: From least to most severe.
-SEVERITY = (Level.OK, Level.UNSEEN, Level.NOTICE, Level.WARNING, Level.ALARM)
+SEVERITY = (Level.OK, Level.INCOMPLETE, Level.NOTICE, Level.WARNING, Level.ALARM)
 
 
 @dataclass(frozen=True, slots=True)

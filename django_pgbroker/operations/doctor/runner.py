@@ -34,10 +34,10 @@ CHECKS: dict[str, Callable[[CheckContext], Finding]] = {
     "claim_plan": schema.check_claim_plan,
     "claim_latency": capacity.check_claim_latency,
     "workers": workers.check_workers,
-    "duties": workers.check_maintenance,
+    "maintenance": workers.check_maintenance,
     "unserved_queues": stuck_jobs.check_unserved_queues,
     "unknown_types": workers.check_unknown_types,
-    "untaken_types": workers.check_unserved_types,
+    "unserved_types": workers.check_unserved_types,
     "versions": workers.check_versions,
     "stalled_jobs": stuck_jobs.check_stalled_jobs,
     "problems": stuck_jobs.check_problems,
@@ -49,11 +49,11 @@ CHECKS: dict[str, Callable[[CheckContext], Finding]] = {
     "limits": stuck_jobs.check_limits,
     "schedules": schedules.check_late_schedules,
     "failing_schedules": schedules.check_failing_schedules,
-    "silent_schedules": schedules.check_stalled_schedules,
+    "stalled_schedules": schedules.check_stalled_schedules,
     "schedule_targets": schedule_targets.check_schedule_targets,
     "declared_schedules": schedules.check_declared_schedules,
     "clocks": workers.check_clocks,
-    "horizon": sessions.check_old_snapshots,
+    "old_snapshots": sessions.check_old_snapshots,
     "atomic_jobs": sessions.check_atomic_jobs,
     "dead_rows": tables.check_dead_rows,
     "vacuums": tables.check_vacuums,
@@ -75,20 +75,9 @@ CHECKS: dict[str, Callable[[CheckContext], Finding]] = {
     "publications": server.check_publications,
     "restore": server.check_restore,
     "server_settings": server.check_server_settings,
-    "exit_signs": capacity.check_scaling,
+    "scaling": capacity.check_scaling,
     "isolation": server.check_isolation,
-    "rights": server.check_privileges,
-}
-
-
-#: The names to show for topics whose key is not self-explanatory. The keys are part of the JSON output.
-DISPLAY_NAMES = {
-    "duties": "maintenance",
-    "untaken_types": "unserved_types",
-    "silent_schedules": "stalled_schedules",
-    "horizon": "old_snapshots",
-    "exit_signs": "scaling",
-    "rights": "privileges",
+    "privileges": server.check_privileges,
 }
 
 
@@ -100,9 +89,9 @@ class Diagnosis:
 
     @property
     def level(self) -> Level:
-        """The most severe level among the findings. ``UNSEEN`` and ``NOTICE`` count as ``OK``."""
+        """The most severe level among the findings. ``INCOMPLETE`` and ``NOTICE`` count as ``OK``."""
         worst = max((finding.level for finding in self.findings.values()), key=SEVERITY.index)
-        return Level.OK if worst in (Level.UNSEEN, Level.NOTICE) else worst
+        return Level.OK if worst in (Level.INCOMPLETE, Level.NOTICE) else worst
 
 
 def run_checks(using: str | None = None) -> Diagnosis:
@@ -128,7 +117,7 @@ def _run_check(check: Callable[[CheckContext], Finding], context: CheckContext) 
             raise
         text = str(error).strip() or type(error).__name__
         return Finding(
-            Level.UNSEEN,
+            Level.INCOMPLETE,
             f"The check failed: {text.splitlines()[0]}.",
             "Run pgbroker_doctor as the workers' database role or as the owner of the tables.",
         )

@@ -90,7 +90,9 @@ def check_migrations(context: CheckContext) -> Finding:
     state = read_migration_state(context.database)
     figures = {"missing": list(state.missing), "unknown": list(state.unknown)}
     if state.is_disabled:
-        return Finding(Level.UNSEEN, "django_pgbroker migrations are disabled in MIGRATION_MODULES.", figures=figures)
+        return Finding(
+            Level.INCOMPLETE, "django_pgbroker migrations are disabled in MIGRATION_MODULES.", figures=figures
+        )
     if state.missing:
         return Finding(
             Level.ALARM,

@@ -113,7 +113,7 @@ def check_privileges(context: CheckContext) -> Finding:
     if server.sees_all:
         return Finding(Level.OK, f"Role {server.role} can see all sessions.", figures=figures)
     return Finding(
-        Level.UNSEEN,
+        Level.INCOMPLETE,
         f"Role {server.role} cannot see the transaction start times of other roles.",
         f'Run `GRANT pg_read_all_stats TO "{server.role}";`. This grants access to statistics, not to table data.',
         figures,

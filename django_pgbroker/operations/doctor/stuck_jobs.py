@@ -59,7 +59,7 @@ def check_held_jobs(context: CheckContext, limit: int = _MAX_JOBS) -> Finding:
         )
     if has_more:
         return Finding(
-            Level.UNSEEN,
+            Level.INCOMPLETE,
             f"Checked only the first {counted(limit, 'held job')} and found none still held.",
             "Search the log for job.held, and run `manage.py pgbroker_jobs list --state blocked`.",
             figures,

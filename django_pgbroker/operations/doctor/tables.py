@@ -133,7 +133,7 @@ def check_vacuums(context: CheckContext) -> Finding:
     longest = max(vacuums, key=lambda vacuum: vacuum.seconds or 0)
     if longest.seconds is None:
         summary = f"This role cannot see how long the vacuum of {longest.table} has been running."
-        return Finding(Level.UNSEEN, summary, "Grant it pg_read_all_stats.", figures)
+        return Finding(Level.INCOMPLETE, summary, "Grant it pg_read_all_stats.", figures)
     level = level_for(longest.seconds, _VACUUM_WARNING_SECONDS, _VACUUM_ALARM_SECONDS)
     return graded(
         level,
