@@ -76,4 +76,3 @@ def test_detail_pages_and_the_status_keep_their_former_lines(broker_database):
 
     assert "\ndeaths\t" in run("pgbroker_types", "show", name).out
     assert "\tmarks\tculprit\n" in run("pgbroker_groups", "show", f"#{parent.pk}").out
-    assert f"\nQuarantined job types (pgbroker_types): {name}\n" in run("pgbroker_status").out

@@ -31,8 +31,6 @@ from django_pgbroker.operations.queries.overview import (
 from django_pgbroker.operations.queries.problem_list import Problem, read_problems
 from django_pgbroker.operations.queries.problems import (
     NewDeadLetterSummary,
-    UnservedQueueSummary,
-    advise_worker,
     describe_new_dead_letters,
     list_new_dead_letters,
     list_unserved_queues,
@@ -136,7 +134,6 @@ class Command(DatabaseCommand):
             self.stdout.write(json.dumps(status, indent=2, default=str))
         else:
             lines = _as_lines(overview) + _dead_letter_lines(dead_letters) + _latency_lines(latencies)
-            lines += [] if self.stdout.isatty() else _lines_for_scripts(overview, unserved)
             self.stdout.write("\n".join(lines + _schedule_lines(schedules) + _problem_lines(problems)))
 
     def _watch(self, database: str, seconds: float, *, as_json: bool) -> None:
@@ -181,23 +178,6 @@ def _as_lines(overview: Overview) -> list[str]:
     lines += ["", *_worker_lines(overview)]
     if overview.quarantined_errors:
         lines += ["", f"Quarantined errors (pgbroker_errors): {_join_names(overview.quarantined_errors)}"]
-    return lines
-
-
-def _lines_for_scripts(overview: Overview, unserved: Sequence[UnservedQueueSummary]) -> list[str]:
-    """Repeat some of the problems in the released words, which scripts search for."""
-    lines = []
-    if overview.unknown_types:
-        rows = [(unknown.name, f"{unknown.waiting:,}") for unknown in overview.unknown_types]
-        lines += ["", "No live worker handles these job types. Start a worker that registers them."]
-        lines += align_columns(("job type", "waiting"), rows)
-    if overview.tripped_breakers:
-        lines += ["", f"Tripped circuit breakers (pgbroker_breakers): {_join_names(overview.tripped_breakers)}"]
-    if overview.quarantined_types:
-        lines += ["", f"Quarantined job types (pgbroker_types): {_join_names(overview.quarantined_types)}"]
-    if unserved:
-        names = _join_names(each.name for each in unserved)
-        lines += ["", f"Queues with due jobs and no worker: {names}. {advise_worker(unserved)}"]
     return lines
 
 
