@@ -66,7 +66,6 @@ ENTRY_POINTS_WITH_SQL = {
 
 #: Imports inside a function, with the reason. Any module of ``admin`` may have them, because every process imports it.
 LATE_IMPORTS = {
-    "django_pgbroker.domain.wrappers": "only a decorator that changes its kwargs needs the second reading",
     "django_pgbroker.metrics.samples": "only a process that is scraped needs prometheus-client",
     "django_pgbroker.outbox.senders.kombu_client": "only a Celery destination needs celery",
     "django_pgbroker.apps": "only migrate needs the code that adds permissions",

@@ -2,7 +2,7 @@
 
 import inspect
 import types
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Literal, NamedTuple, Union, get_args, get_origin
@@ -14,12 +14,16 @@ from django_pgbroker.domain.options import OPTION_NAMES, find_replacement
 from django_pgbroker.domain.payload import RESERVED_KEYS
 from django_pgbroker.domain.typed.annotations import is_typed
 from django_pgbroker.domain.validation import plain
-from django_pgbroker.domain.wrappers import find_parameters, has_open_wrapper, inspect_signature
+from django_pgbroker.domain.wrappers import find_parameters, inspect_signature
 
 CONTEXT_ARGUMENT = "ctx"
 
 #: The error message for a missing argument.
 MISSING = "This argument is required."
+
+_CONSUMED_HINT = (
+    "If the handler's decorator uses this argument, make it a parameter of the wrapper, or set its __signature__."
+)
 
 _RESERVED = RESERVED_KEYS | {CONTEXT_ARGUMENT}
 
@@ -52,8 +56,7 @@ class HandlerSignature:
         accepts_kwargs: Whether the handler has ``**kwargs``.
         takes_context: Whether the handler has a ``ctx`` parameter.
         other_annotations: The annotations of ``**kwargs`` and the return value.
-        keys_omit_none: Whether keys leave out a required argument that is ``None``. Stored keys depend on this.
-        skippable: The positional parameters that a decorator may supply, each with whether it needs the caller's value.
+        is_wrapped: Whether a decorator's wrapper takes ``**kwargs``, so that it may supply or consume arguments.
     """
 
     parameters: tuple[Parameter, ...]
@@ -61,8 +64,7 @@ class HandlerSignature:
     accepts_kwargs: bool
     takes_context: bool
     other_annotations: tuple[tuple[str, object], ...] = ()
-    keys_omit_none: bool = False
-    skippable: tuple[tuple[str, bool], ...] = ()
+    is_wrapped: bool = False
 
     @property
     def names(self) -> list[str]:
@@ -77,14 +79,9 @@ class HandlerSignature:
         named = self.names
         return [name for name in names if name not in named]
 
-    def name_positions(self, count: int, keywords: Collection[str]) -> tuple[str, ...]:
-        """Name a call's positional arguments. Skip a parameter that a decorator may supply, if the call then fits."""
-        if not self.skippable:
-            return self.positional
-        skippable = dict(self.skippable)
-        names = tuple(name for name in self.positional if not (name in skippable and name in keywords))
-        others = tuple(name for name in names if skippable.get(name, True))
-        return others if count <= len(others) and not any(name in keywords for name in others[:count]) else names
+    def suggest_name(self, name: str) -> str:
+        """Return the next step for a name that is not a parameter."""
+        return f"{suggest(name, self.names)} {_CONSUMED_HINT if self.is_wrapped else ''}".strip()
 
     def find_mismatch(self, arguments: Mapping[str, object]) -> str | None:
         """Describe a missing or unexpected argument. Return ``None`` if there is none."""
@@ -94,7 +91,7 @@ class HandlerSignature:
                 known += 1
             elif is_required:
                 return f"The required argument {name!r} is missing."
-        if known == len(arguments) or self.accepts_kwargs:
+        if known == len(arguments) or self.accepts_kwargs or self.is_wrapped:
             return None
         return f"The handler has no parameter {show_value(min(arguments.keys() - self.names))}."
 
@@ -109,9 +106,9 @@ def read_signature(handler: Callable[..., Any]) -> HandlerSignature:
     Raises:
         ConfigurationError: The signature can't be inspected, or a parameter can't be passed by keyword.
     """
-    taken: dict[str, bool] = {}
     try:
-        parameters, return_annotation = find_parameters(handler, taken), inspect_signature(handler).return_annotation
+        parameters, is_wrapped = find_parameters(handler)
+        return_annotation = inspect_signature(handler).return_annotation
     except (TypeError, ValueError) as error:
         raise ConfigurationError(
             f"Could not read the signature of {handler!r}: {error}. Wrap it in a function."
@@ -138,8 +135,7 @@ def read_signature(handler: Callable[..., Any]) -> HandlerSignature:
             ("return", return_annotation),
             *(("**", each.annotation) for each in given if each.kind is each.VAR_KEYWORD),
         ),
-        keys_omit_none=has_open_wrapper(handler),
-        skippable=tuple(taken.items()),
+        is_wrapped=is_wrapped,
     )
 
 
@@ -151,7 +147,7 @@ def bind_arguments(
     Raises:
         InvalidArguments: An argument is missing, unknown, repeated, reserved or of the wrong JSON type.
     """
-    positional = signature.name_positions(len(args), kwargs)
+    positional = signature.positional
     if len(args) > len(positional):
         raise InvalidArguments(
             job_type, "", f"Expected at most {counted(len(positional), 'positional argument')}, got {len(args)}."
@@ -176,23 +172,36 @@ def bind_arguments(
             raise InvalidArguments(job_type, parameter.name, MISSING)
     if known < len(bound):
         _check_unknown_arguments(job_type, signature, bound)
+    if args and signature.is_wrapped:
+        check_positions(job_type, signature, len(args), kwargs)
     return bound
+
+
+def check_positions(job_type: str, signature: HandlerSignature, count: int, keywords: Mapping[str, object]) -> None:
+    """Raise ``InvalidArguments`` if a wrapped handler gets ``count`` positional arguments and lacks others."""
+    if not all(name in keywords for name in signature.positional[count:]):
+        raise InvalidArguments(
+            job_type,
+            "",
+            "The handler's decorator may supply an argument that this call leaves out, which would change the "
+            "positions of the others. Pass all arguments by keyword.",
+        )
 
 
 def _check_unknown_arguments(job_type: str, signature: HandlerSignature, bound: Mapping[str, object]) -> None:
     names = signature.names
     for name in bound:
         if name not in names and not signature.accepts_kwargs:
-            raise InvalidArguments(job_type, str(name), _describe_unknown_argument(str(name), names))
+            raise InvalidArguments(job_type, str(name), _describe_unknown_argument(str(name), signature))
 
 
-def _describe_unknown_argument(name: str, named: Sequence[str]) -> str:
+def _describe_unknown_argument(name: str, signature: HandlerSignature) -> str:
     if name in OPTION_NAMES:
         return (
             f"The handler has no such parameter. To set the job option, use .using({name}=...).enqueue(...) "
-            f"or enqueue(job_type, arguments, {name}=...)."
-        )
-    message = f"The handler has no such parameter. {suggest(name, named)}".rstrip()
+            f"or enqueue(job_type, arguments, {name}=...). {_CONSUMED_HINT if signature.is_wrapped else ''}"
+        ).rstrip()
+    message = f"The handler has no such parameter. {signature.suggest_name(name)}".rstrip()
     if replacement := find_replacement(name):
         return f"{message} Job options go in .using(...) or @job(...). {replacement}"
     return message

@@ -13,7 +13,6 @@ from typing import Any, NamedTuple, Self
 from django_pgbroker.domain.arguments import CONTEXT_ARGUMENT, Encrypted, HandlerSignature, Parameter
 from django_pgbroker.domain.credentials import is_credential_name
 from django_pgbroker.domain.errors import ConfigurationError, InvalidPayload, show_value
-from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, MAX_DEPTH, RESERVED_KEYS, TYPES_KEY, member_path
 from django_pgbroker.domain.redaction import REDACTED
 from django_pgbroker.domain.typed.serialization import drop_order, split_types, without_order
@@ -119,7 +118,7 @@ def read_sensitive(given: object, signature: HandlerSignature) -> frozenset[str]
         if name in {CONTEXT_ARGUMENT, *RESERVED_KEYS} or not (name in signature.names or signature.accepts_kwargs):
             raise ConfigurationError(
                 f"sensitive refers to {name!r}, which is not an argument of the handler. "
-                f"{suggest(name, signature.names)}".rstrip()
+                f"{signature.suggest_name(name)}".rstrip()
             )
     return frozenset(map(plain, given))
 

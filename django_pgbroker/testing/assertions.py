@@ -13,6 +13,7 @@ from django.db.models import Q, TextField
 from django.db.models.functions import Cast
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.arguments import check_positions
 from django_pgbroker.domain.errors import InvalidArguments
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.forwarding import forwarding_target, unwrap
@@ -109,7 +110,7 @@ aassert_not_enqueued = sync_to_async(assert_not_enqueued)
 def _bind(job_type: JobType, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
     """Name the arguments. Unlike ``JobType.bind``, this allows missing ones and values of any type."""
     signature = job_type.signature
-    positional: Sequence[str] = signature.name_positions(len(args), kwargs)
+    positional: Sequence[str] = signature.positional
     if declaration := find_task_declaration(job_type):
         with suppress(TypeError):  # Raised for an incomplete call.
             return dict(declaration.parameters.pack(args, kwargs)[0])
@@ -117,6 +118,8 @@ def _bind(job_type: JobType, args: Sequence[Any], kwargs: Mapping[str, Any]) -> 
     if len(args) > len(positional):
         maximum = counted(len(positional), "positional argument")
         raise InvalidArguments(job_type.name, "", f"Expected at most {maximum}, got {len(args)}.")
+    if args and signature.is_wrapped:
+        check_positions(job_type.name, signature, len(args), kwargs)
     for name in kwargs:
         if name not in signature.names and not signature.accepts_kwargs:
             hint = suggest(name, signature.names) or "To check an option, use the jobs that assert_enqueued() returns."

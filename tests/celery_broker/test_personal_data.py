@@ -6,6 +6,7 @@ from uuid import UUID
 
 import pytest
 from celery import chain, chord, group
+from django.db import transaction
 
 from django_pgbroker import outbox, sync_schedules
 from django_pgbroker.contrib import celery as adapter
@@ -221,17 +222,9 @@ def inject(function):
     return wrapper
 
 
-def pass_on(function):
-    @wraps(function)
-    def wrapper(*args, **kwargs):
-        return function(*args, **kwargs)
-
-    return wrapper
-
-
 @pytest.mark.parametrize("options", [{}, {"autoretry_for": [OSError]}])
 @pytest.mark.parametrize("is_bound", [False, True])
-def test_only_a_decorator_that_adds_an_argument_hides_the_names(app, options, is_bound):
+def test_a_decorator_that_may_add_an_argument_hides_the_names(app, options, is_bound):
     def add_task(name, function):
         function.__name__ = name.rpartition(".")[2]
         return app.task(name=name, typing=False, bind=is_bound, **options)(function)
@@ -240,7 +233,7 @@ def test_only_a_decorator_that_adds_an_argument_hides_the_names(app, options, is
         shifted, plain = (lambda client, self, user_id, order_id=0: 1), (lambda self, user_id: 1)
     else:
         shifted, plain = (lambda client, user_id, order_id=0: 1), (lambda user_id: 1)
-    add_task("shop.plain", pass_on(plain)).delay(424242)
+    add_task("shop.plain", transaction.atomic(plain)).delay(424242)
     assert (erase("--match", PERSON).status, count_jobs()) == (0, 0)
 
     task = add_task("shop.shifted", inject(shifted))

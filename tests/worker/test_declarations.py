@@ -10,6 +10,7 @@ from django.db import transaction
 from django_pgbroker import ConfigurationError, InvalidArguments, InvalidOption, JobState, job
 from django_pgbroker.models import Job
 from django_pgbroker.registry import registry
+from django_pgbroker.testing import assert_enqueued
 
 
 def send(client, order_id: int, note=""):
@@ -129,23 +130,51 @@ def test_a_decorator_can_supply_or_consume_arguments(declare, run_until_empty):
     def send_by_position(client, /, order_id, note=""):
         return send(client, order_id, note)
 
-    handles = [declare(f"tests.{each.__name__}")(each(send)).enqueue(7) for each in SUPPLYING]
+    handles = [declare(f"tests.{each.__name__}")(each(send)).enqueue(7) for each in (explicit, declares_signature)]
     handles += [
         declare(f"tests.keyword.{each.__name__}")(each(send)).enqueue(order_id=7)
         for each in (*SUPPLYING, changes_args, unpacks_others)
     ]
     handles += [
-        declare(f"tests.position.{each.__name__}")(each(send_by_position)).enqueue(7)
+        declare(f"tests.position.{each.__name__}")(each(send_by_position)).enqueue(7, "")
         for each in (supplies_first, stacked, changes_args, unpacks_others, supplies_to_unknown)
     ]
-    handles += [
-        declare(f"tests.{each.__name__}")(each(send)).enqueue(order_id=7, account="client")
-        for each in (consumes_keyword, changes_kwargs, WrapperClass)
-    ]
+    handles.append(declare("tests.consumes")(consumes_keyword(send)).enqueue(order_id=7, account="client"))
 
     run_until_empty()
 
-    assert [each.result() for each in handles] == [["client", 7, ""]] * 20
+    assert [each.result() for each in handles] == [["client", 7, ""]] * 15
+
+
+@pytest.mark.parametrize("decorator", [supplies_first, supplies_keyword, stacked, passes_on, WrapperClass])
+def test_a_call_that_leaves_out_an_argument_needs_keywords(declare, decorator):
+    """Otherwise, the note could be stored unencrypted as ``order_id``."""
+    declared = declare(sensitive=["note"])(decorator(send))
+
+    for call in (declared.s, partial(assert_enqueued, declared)):
+        with pytest.raises(InvalidArguments, match="keyword"):
+            call(7, 8)
+    assert declared.s("a", 7, note="b").arguments == {"client": "a", "order_id": 7, "note": "b"}
+
+
+def test_a_context_manager_changes_no_check(declare):
+    declared = declare()(transaction.atomic(send))
+
+    assert declared.s("a", 7).arguments == {"client": "a", "order_id": 7}
+    with pytest.raises(InvalidArguments):
+        declared.s(order_id=7)
+
+
+@pytest.mark.parametrize("decorator", [changes_kwargs, WrapperClass])
+def test_an_undeclared_argument_is_refused_but_a_stored_job_runs(declare, run_until_empty, decorator):
+    stored = declare("tests.send")(lambda **_: None).enqueue(order_id=7, account="client")
+    registry.forget("tests.send")
+    declared = declare("tests.send")(decorator(send))
+
+    with pytest.raises(InvalidArguments, match="__signature__"):
+        declared.enqueue(order_id=7, account="client")
+    run_until_empty()
+    assert stored.result() == ["client", 7, ""]
 
 
 def declares_signature(function):
@@ -154,40 +183,26 @@ def declares_signature(function):
     return wrapper
 
 
-@pytest.mark.parametrize("decorator", [*SUPPLYING, passes_on, declares_signature, transaction.atomic])
-@pytest.mark.parametrize("arguments", [{}, {"order_id": "7"}, {"order_id": 7, "nite": ""}])
+@pytest.mark.parametrize("decorator", [supplies_first, consumes_context, stacked, passes_on, declares_signature])
+@pytest.mark.parametrize("arguments", [{"order_id": "7"}, {"order_id": 7, "nite": ""}])
 def test_the_other_arguments_are_still_checked(declare, decorator, arguments):
     with pytest.raises(InvalidArguments):
         declare()(decorator(send)).s(**arguments)
 
 
-def test_any_names_are_accepted_without_the_source_of_the_decorator(declare):
-    namespace = {"wraps": wraps}
-    exec(inspect.getsource(supplies_first), namespace)
+def test_the_unique_key_of_a_wrapped_handler_leaves_out_none(declare, broker_database):
+    """Stored keys depend on this."""
+    declared = declare(unique=True)(passes_on(send))
 
-    assert declare()(namespace["supplies_first"](send)).s(nite="").arguments == {"nite": ""}
-
-
-def test_the_unique_key_is_the_same_whether_or_not_the_decorator_is_understood(declare, broker_database):
-    first = declare(unique=True)(unpacks_others(send, others=())).enqueue(None, 7)
-    registry.forget("tests.send")
-
-    assert declare(unique=True)(passes_on(send)).enqueue(None, 7).id == first.id
+    assert declared.enqueue(None, 7, "").id == declared.enqueue(order_id=7).id
 
 
-def test_argument_forwarded_by_decorator_keeps_its_position(declare):
-    function = send
-
-    @wraps(function)
+def test_an_argument_that_a_decorator_takes_out_of_kwargs_keeps_its_position(declare):
+    @wraps(send)
     def converts(**kwargs):
-        return function(kwargs.pop("client").upper(), **kwargs)
+        return send(kwargs.pop("client").upper(), **kwargs)
 
-    @wraps(function)
-    def keyword_only(*, client, order_id):
-        return function(client, order_id)
-
-    for name, wrapper in (("tests.converts", converts), ("tests.keyword_only", keyword_only)):
-        assert declare(name)(wrapper).s("a", 7).arguments == {"client": "a", "order_id": 7}
+    assert declare()(converts).s("a", 7, "").arguments == {"client": "a", "order_id": 7, "note": ""}
 
 
 def test_delay_and_apply_async(declare, broker_database):

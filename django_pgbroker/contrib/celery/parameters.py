@@ -33,17 +33,16 @@ def list_parameters(task_name: str, *, only_certain: bool = False) -> tuple[str,
             import_tasks(app)
         if task := app.tasks.get(task_name):
             declared = _list_positional(inspect_signature(task.run).parameters.values())
-            pairs = zip(declared, _list_passed(task.run) if only_certain else declared, strict=False)
+            pairs = zip(declared, _list_certain(task) if only_certain else declared, strict=False)
             return tuple(name for name, _ in takewhile(lambda pair: pair[0] == pair[1], pairs))
     return ()
 
 
-def _list_passed(run: Any) -> list[str]:
-    """Return the names as the task's decorators pass them on. ``autoretry_for`` wraps the bound method."""
-    inner = inspect.unwrap(run, stop=inspect.ismethod)
-    if inspect.ismethod(inner):
-        return _list_positional(find_parameters(inner.__func__, {}))[1:]
-    return _list_positional(find_parameters(run, {}))
+def _list_certain(task: Any) -> list[str]:
+    """Celery keeps the task's function in ``__wrapped__``, without the wrapper that ``autoretry_for`` adds."""
+    run = getattr(task, "__wrapped__", task.run)
+    parameters, is_wrapped = find_parameters(getattr(run, "__func__", run))
+    return [] if is_wrapped else _list_positional(parameters)[inspect.ismethod(run) :]
 
 
 def _list_positional(parameters: Iterable[inspect.Parameter]) -> list[str]:

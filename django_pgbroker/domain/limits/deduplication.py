@@ -264,7 +264,7 @@ def write_canonical(
         name: identify(value, hints.get(name, hints.get("**", Any)), distinguish) for name, value in arguments.items()
     }
     for name, is_required, _, default in signature.parameters:
-        if (signature.keys_omit_none or not is_required) and name in given:
+        if not is_required and name in given:
             with suppress(TypeError, ValueError):  # The default cannot be stored.
                 pair = given[name], identify(default, hints[name], distinguish)
                 # True == 1, so compare the text too.

@@ -9,7 +9,6 @@ from typing import Any, Self
 
 from django_pgbroker.domain.arguments import HandlerSignature
 from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, InvalidPayload, show_value
-from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.typed.identity import Distinguish, identify, write_identity
 from django_pgbroker.domain.typed.serialization import without_types
 from django_pgbroker.domain.typed.supported_types import dump_record, is_record
@@ -58,7 +57,7 @@ class KeyTemplate:
             if name not in signature.names and not signature.accepts_kwargs:
                 raise ConfigurationError(
                     f"{option}={self.text!r} refers to {name!r}, which is not an argument of the handler. "
-                    f"{suggest(name, signature.names)}".rstrip()
+                    f"{signature.suggest_name(name)}".rstrip()
                 )
 
     def defaults(self, signature: HandlerSignature) -> dict[str, object]:
