@@ -1,4 +1,8 @@
-"""Inspect exceptions and format their tracebacks with bounded size and time. Repeated stacks are cached."""
+"""Inspect exceptions and format their tracebacks with bounded size and time.
+
+``traceback.format_exception()`` alone would not do. It reads every cause and group member before anything can be cut,
+and it parses the source of each frame again for each failure, so repeated stacks are cached.
+"""
 
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
@@ -14,17 +18,11 @@ from django_pgbroker.domain.text import abridge, bounded_str, is_cheap_to_print,
 #: The number of distinct stacks that a ``StackCache`` keeps.
 _MAX_CACHED_STACKS = 256
 
-#: A longer key is replaced by its hash, so that huge tracebacks don't fill the memory.
-_MAX_KEY_LENGTH = 4_000
-
 TRACEBACK_LIMIT = 20_000
 
 _HEAD = "Traceback (most recent call last):\n"
 _CAUSED = "\nThe above exception was the direct cause of the following exception:\n\n"
 _DURING = "\nDuring handling of the above exception, another exception occurred:\n\n"
-
-#: Longer chains of causes are formatted without the cache.
-_MAX_CHAIN_LENGTH = 20
 
 #: With more causes, group members and notes than this, an exception is summarized.
 _MAX_PARTS = 100
@@ -36,7 +34,7 @@ _MAX_FRAMES = 2_000
 _QUOTED_MESSAGE = 500
 
 #: The limits of a summary.
-_SHOWN_FRAMES_PER_END = 20
+_SHOWN_FRAMES = 100
 _SHOWN_EXCEPTIONS = 12
 _SHOWN_PER_LIST = 5
 _SHOWN_MESSAGE = 1_000
@@ -66,9 +64,9 @@ class StackCache[T]:
             codes.append(code)
             positions += (id(code), step.tb_lasti)
             step = step.tb_next
+        if len(codes) > _MAX_FRAMES:  # Such keys would fill the memory.
+            return self._compute(traceback)
         key = tuple(positions)
-        if len(key) > _MAX_KEY_LENGTH:
-            key, codes = (hash(key),), list({id(code): code for code in codes}.values())
         with self._lock:
             if found := self._cache.get(key):
                 self._cache.move_to_end(key)
@@ -91,8 +89,8 @@ def format_traceback(error: BaseException) -> str:
     """
     if is_oversized(error):
         return summarize_traceback(error)
-    chain = list(islice(follow_causes(error), _MAX_CHAIN_LENGTH + 1))
-    if len(chain) > _MAX_CHAIN_LENGTH or any(isinstance(link, BaseExceptionGroup) for link, _ in chain):
+    chain = list(follow_causes(error))
+    if any(isinstance(link, BaseExceptionGroup) for link, _ in chain):
         return redact("".join(format_exception(error)))
     parts = []
     for link, separator in reversed(chain):
@@ -151,8 +149,9 @@ def _summarize_chain(error: BaseException, allowance: Iterator[int]) -> list[str
 
 
 def _summarize_link(error: BaseException, allowance: Iterator[int]) -> Iterator[str]:
-    if error.__traceback__ is not None:
-        yield _HEAD + make_lines_printable(_summarize_stack(error.__traceback__))
+    if stack := cut_stack(error.__traceback__):
+        yield _HEAD if stack is error.__traceback__ else f"{_HEAD}  [outer frames omitted]\n"
+        yield make_lines_printable(abridge(_stacks.get(stack), _SHOWN_STACK))
     yield f"{summarize_error(error)}\n"
     notes = list_notes(error)
     yield from (f"  Note: {_summarize_text(note)}\n" for note in notes[:_SHOWN_PER_LIST])
@@ -166,39 +165,15 @@ def _summarize_link(error: BaseException, allowance: Iterator[int]) -> Iterator[
         yield f"  +---- {number + 1} ----\n{indent(text, '  | ', lambda _: True)}"
 
 
-def _summarize_stack(traceback: TracebackType) -> str:
-    outer, omitted, inner = _split_stack(traceback)
-    if not omitted:
-        return abridge(_stacks.get(traceback), _SHOWN_STACK)
-    first, last = (abridge("".join(format_tb(_join_frames(end))), _SHOWN_STACK // 2) for end in (outer, inner))
-    return f"{first}  [{omitted:,} frames omitted]\n{last}"
-
-
 def cut_stack(traceback: TracebackType | None) -> TracebackType | None:
-    """Return a traceback that log handlers can format quickly: only both ends of a huge one."""
-    outer, omitted, inner = _split_stack(traceback)
-    return _join_frames([*outer, *inner]) if omitted > _MAX_FRAMES // 2 else traceback
-
-
-def _split_stack(traceback: TracebackType | None) -> tuple[list[TracebackType], int, list[TracebackType]]:
-    """Return the outermost frames, the number of frames in between, and the innermost frames."""
-    frames = _follow_frames(traceback)
-    outer = list(islice(frames, _SHOWN_FRAMES_PER_END))
-    inner = deque(enumerate(frames), maxlen=_SHOWN_FRAMES_PER_END)
-    return outer, inner[0][0] if inner else 0, [frame for _, frame in inner]
+    """Return the innermost frames of a traceback, which log handlers can format quickly."""
+    return traceback and deque(_follow_frames(traceback), _SHOWN_FRAMES)[0]
 
 
 def _follow_frames(traceback: TracebackType | None) -> Iterator[TracebackType]:
     while traceback is not None:
         yield traceback
         traceback = traceback.tb_next
-
-
-def _join_frames(frames: list[TracebackType]) -> TracebackType | None:
-    joined = None
-    for each in reversed(frames):
-        joined = TracebackType(joined, each.tb_frame, each.tb_lasti, each.tb_lineno or 0)
-    return joined
 
 
 def _summarize_text(value: object) -> str:
