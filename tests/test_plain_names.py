@@ -51,13 +51,6 @@ def test_attributes_have_both_names(value, names):
         assert getattr(value, name)
 
 
-@pytest.mark.parametrize("flag", ["--status", "--standing"])
-def test_schedules_are_filtered_with_either_flag(flag):
-    parser = load_command_class("django_pgbroker", "pgbroker_schedules").create_parser("", "")
-
-    assert parser.parse_args(["list", flag, "late"]).standing == "late"
-
-
 def test_a_renamed_event_keeps_its_released_name_for_handlers_and_searches(caplog):
     telemetry.warning("worker.commit_recovered", "Recovered.", worker=7)
 

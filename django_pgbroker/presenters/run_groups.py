@@ -29,8 +29,6 @@ from django_pgbroker.presenters.values import (
     without_repeats,
 )
 
-FORMER_GROUP_COLUMNS = {"flags": "marks", "root cause": "culprit"}
-
 
 def run_group_sections(detail: GroupDetail) -> list[Section]:
     overview, group = detail.overview, detail.overview.group
@@ -129,7 +127,5 @@ def _nested(groups: Sequence[GroupOverview]) -> Section:
     ]
     group = (_("ID"), _("Run group"), _("Tenant"), _("State"))
     headings = (*group, _("Progress"), _("Members"), _("Created"), _("Flags"), _("Root cause"))
-    table = Table(
-        headings, rows, "id,group,tenant,state,done,members,created,flags,root_cause", former_names=FORMER_GROUP_COLUMNS
-    )
+    table = Table(headings, rows, "id,group,tenant,state,done,members,created,flags,root_cause")
     return Section(_("Nested groups"), table=table, remark=limit_remark(rows, SHOWN_ROWS))

@@ -96,14 +96,12 @@ class Table:
     Attributes:
         names: The commands' comma-separated column names, with ``_`` for a space. Scripts read them, so only append.
         full_width: Whether a terminal shows long cells in full.
-        former_names: The released names of renamed columns, which a pipe also prints.
     """
 
     headings: Sequence[str]
     rows: Sequence[Sequence[Any]]
     names: str = ""
     full_width: bool = False
-    former_names: dict[str, str] | None = None
 
 
 @dataclass(frozen=True)

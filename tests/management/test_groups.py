@@ -59,7 +59,7 @@ def test_list_shows_progress_and_supports_filters():
 
     assert first[1:5] == ["hourly", "default", "open", "100%"]
     assert numbers_in(first[5]) == [0, 1, 1]
-    assert first[7:] == ["overdue", "job 7"] * 2
+    assert first[7:] == ["overdue", "job 7"]
     assert second[1:5] == ["daily", "default", "open", "33%"]
     assert numbers_in(second[5]) == [1, 3]
     assert [row[1] for row in groups("list", "--overdue").rows] == ["hourly"]

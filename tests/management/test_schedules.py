@@ -51,10 +51,10 @@ def test_list_is_sorted_by_name_and_supports_filters(schedules):
     assert group[7] == "open"
     assert nightly[3:8] == [JOB, Mentions("02:30", "Europe/Berlin"), "2026-12-01T01:30:00Z", "enabled", ""]
     assert (weekly[1], weekly[6]) == ("weekly", "disabled")
-    assert [row[1] for row in command("list", "--standing", "disabled").rows] == ["weekly"]
+    assert [row[1] for row in command("list", "--status", "disabled").rows] == ["weekly"]
     assert [row[1] for row in command("list", "--type", JOB).rows] == ["nightly", "weekly"]
     assert [row[1] for row in command("list", "--text", "LY").rows] == ["nightly", "weekly"]
-    assert command("list", "--tenant", "default", "--standing", "late", terminal=True).is_empty_notice
+    assert command("list", "--tenant", "default", "--status", "late", terminal=True).is_empty_notice
     assert command("list", "--tenant", "defualt").status == 1
     assert [each["standing"] for each in command("list", "--json").json["schedules"]] == [
         "enabled", "enabled", "disabled"
@@ -298,7 +298,7 @@ def test_backfill_creates_each_past_occurrence_once(monkeypatch):
     assert Job.objects.count() == 3
     assert command(*options, "--yes").status == 5
     assert command("backfill", "nightly", "--from", "12h", "--to", "10h", "--yes", "--json").json["changed"] == 2
-    most = command("backfill", "nightly", "--from", "9h", "--to", "1h", "--most", "3", "--yes")
+    most = command("backfill", "nightly", "--from", "9h", "--to", "1h", "--max", "3", "--yes")
     assert (most.status, most.code, mentions(most.error, 3)) == (1, "invalid_option", True)
     assert AuditEntry.objects.filter(action="schedule.backfill").count() == 2
 
@@ -334,7 +334,7 @@ def test_sync_reports_the_result_for_each_schedule(settings):
         "created": ["c"], "changed": ["a"], "removed": ["b"], "restored": [], "unchanged": [], "held": [], "refused": {}
     }  # fmt: skip
     assert (third.status, third.rows) == (0, [["unchanged", "a", ""], ["unchanged", "c", ""]])
-    assert [row[1] for row in command("list", "--standing", "removed").rows] == ["b"]
+    assert [row[1] for row in command("list", "--status", "removed").rows] == ["b"]
 
 
 def test_actions_require_the_users_permission():

@@ -24,7 +24,6 @@ from django_pgbroker.operations.actions.job_selection import Matches
 from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
 from django_pgbroker.operations.workflows.dependency_graph import MAX_NODES, read_group_graph, read_job_graph
 from django_pgbroker.operations.workflows.group_overview import find_group, list_groups
-from django_pgbroker.presenters.run_groups import FORMER_GROUP_COLUMNS
 
 
 class Command(ActionCommand):
@@ -99,7 +98,6 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
                 GROUP_COLUMNS,
                 [group_row(each) for each in page.rows],
                 empty="No run groups found.",
-                former_names=FORMER_GROUP_COLUMNS,
             )
         write_next_page_hint(self.stderr, page)
 

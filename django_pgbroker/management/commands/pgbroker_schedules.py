@@ -61,8 +61,6 @@ from django_pgbroker.runtime.schedule_secrets import redact_definition
 
 _EXAMPLE = "--job shop.report --cron '0 7 * * mon-fri' --tz Europe/Berlin"
 
-_FORMER_NAMES = {"status": "standing"}
-
 
 class Command(ActionCommand):
     subject = "schedule"
@@ -103,7 +101,6 @@ manage.py pgbroker_schedules sync
         statuses = [each.value for each in ScheduleStatus]
         listing.add_argument(
             "--status",
-            "--standing",
             dest="standing",
             choices=statuses,
             metavar="STATUS",
@@ -167,7 +164,7 @@ manage.py pgbroker_schedules sync
             text = f"{purpose}: {TIME_HELP} ago."
             parser.add_argument(f"--{name}", type=parse_time_or_duration, required=True, metavar="WHEN", help=text)
         text = "Refuse to create more than N occurrences. Defaults to 1000."
-        parser.add_argument("--max", "--most", dest="most", type=parse_count, default=1000, metavar="N", help=text)
+        parser.add_argument("--max", dest="most", type=parse_count, default=1000, metavar="N", help=text)
 
     def list_matching(self, options: Namespace) -> None:
         schedule_filter = ScheduleFilter(
@@ -179,7 +176,7 @@ manage.py pgbroker_schedules sync
             write_json(self.stdout, {"schedules": schedules, "next_after": page.next_before})
         else:
             rows = [schedule_row(each) for each in page.rows]
-            write_rows(self.stdout, SCHEDULE_COLUMNS, rows, empty="No schedules found.", former_names=_FORMER_NAMES)
+            write_rows(self.stdout, SCHEDULE_COLUMNS, rows, empty="No schedules found.")
         write_next_page_hint(self.stderr, page)
 
     def show(self, options: Namespace) -> None:
@@ -203,7 +200,6 @@ manage.py pgbroker_schedules sync
                 UPCOMING_COLUMNS,
                 rows,
                 empty="No schedules are due in this period.",
-                former_names=_FORMER_NAMES,
             )
 
     def check_definition(self, options: Namespace) -> None:

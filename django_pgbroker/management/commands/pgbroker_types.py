@@ -43,9 +43,7 @@ manage.py pgbroker_types release shop.charge
             write_json(self.stdout, {"job_types": [_as_json(each) for each in types]})
         else:
             empty = "No job types are quarantined." if options.quarantined else "No job types yet."
-            write_rows(
-                self.stdout, _COLUMNS, [_row(each) for each in types], empty=empty, former_names={"crashes": "deaths"}
-            )
+            write_rows(self.stdout, _COLUMNS, [_row(each) for each in types], empty=empty)
 
     def show(self, options: Namespace) -> None:
         declare_late_types(open_caller_gateway(options.database))
@@ -53,10 +51,7 @@ manage.py pgbroker_types release shop.charge
         if options.json:
             write_json(self.stdout, _as_json(found))
         else:
-            fields = dict(zip(_COLUMNS, _row(found), strict=True))
-            if not self.stdout.isatty():
-                fields["deaths"] = fields["crashes"]
-            write_rows(self.stdout, ("field", "value"), list(fields.items()), full_width=True)
+            write_rows(self.stdout, ("field", "value"), list(zip(_COLUMNS, _row(found), strict=True)), full_width=True)
 
 
 def _as_json(job_type: TypeOverview) -> dict[str, object]:

@@ -70,7 +70,6 @@ manage.py pgbroker_workers pause-queue bulk 12
                 rows,
                 empty="No workers are running.",
                 optional_columns=("version", "pid", "host"),
-                former_names={"paused": "leaves", "resize to": "ordered", "uptime": "up"},
             )
 
     def perform(self, options: Namespace, call: Call) -> None:

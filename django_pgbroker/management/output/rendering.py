@@ -89,7 +89,7 @@ def _write_section(out: OutputWrapper, section: Section, now: datetime | None) -
     if (table := section.table) and table.rows:
         names = table.names.replace("_", " ").split(",")
         rows = [[_text(cell) for cell in row] for row in table.rows]
-        write_rows(out, names, rows, full_width=table.full_width, former_names=table.former_names)
+        write_rows(out, names, rows, full_width=table.full_width)
     if section.drawing:
         out.write("\n".join(draw_heatmap(section.drawing, is_plain=not can_draw(out))))
     if remark := _text(section.remark):

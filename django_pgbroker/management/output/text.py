@@ -155,7 +155,6 @@ def write_rows(
     *,
     full_width: bool = False,
     optional_columns: Sequence[str] = (),
-    former_names: Mapping[str, str] | None = None,
 ) -> None:
     """Print a table with a header line. Cells are aligned on a terminal, and otherwise separated by tabs.
 
@@ -163,14 +162,8 @@ def write_rows(
         empty: The text that a terminal shows if there are no rows.
         full_width: Whether a terminal shows long cells in full.
         optional_columns: The columns to drop on a narrow terminal, least important first.
-        former_names: The released names of renamed columns. A pipe repeats those columns under them, at the end.
     """
     if not out.isatty():
-        if former_names:
-            if isinstance(out, DatabaseOutput):  # Scripts find this column by its position, or as the last one.
-                header, rows = [*header, "database"], [[*row, out.alias] for row in rows]
-            rows = [[*row, *(row[header.index(name)] for name in former_names)] for row in rows]
-            header = [*header, *former_names.values()]
         lines = ["\t".join(map(make_printable, row)) for row in [header, *rows]]
         if isinstance(out, DatabaseOutput):
             out.write_piped_table(lines[0], lines[1:])
