@@ -20,7 +20,6 @@ from django.core.management import BaseCommand, get_commands, load_command_class
 from django_pgbroker.conf.declarations import describe_settings
 from django_pgbroker.domain.actions import ACTIONS
 from django_pgbroker.domain.states import LIVE_STATES, UNCOUNTED_OUTCOMES, JobState, Outcome, ParkedReason
-from django_pgbroker.management.base import EVERYDAY_COMMANDS, SIMILAR_COMMANDS, contrast
 from django_pgbroker.management.errors import EXIT_CODES_HELP
 from django_pgbroker.metrics.catalog import JOB_METRICS, POSTGRESQL_METRICS, PROCESS_METRICS
 from django_pgbroker.store.statement import statement, statement_names
@@ -66,6 +65,29 @@ REASONS = {
     ParkedReason.QUARANTINE: "The job, its job type or its error is quarantined.",
     ParkedReason.BREAKER: "A circuit breaker is open.",
 }
+
+EVERYDAY_COMMANDS = {
+    "pgbroker_worker": "Start a worker to run jobs.",
+    "pgbroker_status": "Show queues, workers and schedules.",
+    "pgbroker_jobs": "List, inspect, cancel and retry jobs.",
+    "pgbroker_redrive": "Return dead letters to their queues.",
+    "pgbroker_doctor": "Diagnose the running database and workers.",
+}
+
+_CONFUSABLE = {
+    "pgbroker_workers": "List and control the running workers.",
+    "pgbroker_roles": "Create Django permission groups.",
+    "pgbroker_dbroles": "Create PostgreSQL roles.",
+    "pgbroker_check": "Test new code against stored jobs before a deploy.",
+}
+_PURPOSES = EVERYDAY_COMMANDS | _CONFUSABLE
+
+#: Pairs of commands that are easy to confuse.
+SIMILAR_COMMANDS = (
+    ("pgbroker_worker", "pgbroker_workers"),
+    ("pgbroker_roles", "pgbroker_dbroles"),
+    ("pgbroker_check", "pgbroker_doctor"),
+)
 
 
 def render_page() -> str:
@@ -151,6 +173,10 @@ def render_permissions_page() -> str:
     )
 
 
+def _contrast(pair: tuple[str, str]) -> str:
+    return " ".join(f"Use `{name}` to {_PURPOSES[name][0].lower()}{_PURPOSES[name][1:]}" for name in pair)
+
+
 def render_commands_page() -> str:
     """Return the command reference as Markdown. Django must be set up."""
     head, *sections = re.split(r"^## (pgbroker_\w+)\n", COMMANDS_TEMPLATE.read_text(encoding="utf-8"), flags=re.M)
@@ -174,7 +200,7 @@ def render_commands_page() -> str:
     parts = {
         "generated": GENERATED,
         "everyday": _index(EVERYDAY_COMMANDS),
-        "similar": "\n".join(f"- {contrast(pair)}" for pair in SIMILAR_COMMANDS),
+        "similar": "\n".join(f"- {_contrast(pair)}" for pair in SIMILAR_COMMANDS),
         "others": _index(summaries),
         "options": _table(("Option", "Description"), ((f"`{name}`", text) for name, text in shared.items())),
         "statuses": _table(("Status", "Meaning"), re.findall(r"^ +(\d+) +(.+)$", EXIT_CODES_HELP, re.M)),

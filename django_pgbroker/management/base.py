@@ -1,10 +1,9 @@
 """The base classes of the commands.
 
 ``PrintableCommand`` cleans up error messages, ``DatabaseCommand`` chooses the databases to run in, and
-``BrokerCommand`` adds subcommands and exit codes. The help of each command ends with a guide to the others.
+``BrokerCommand`` adds subcommands and exit codes.
 """
 
-import codecs
 import os
 import sys
 from argparse import SUPPRESS, ArgumentParser, Namespace, RawDescriptionHelpFormatter
@@ -12,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from io import TextIOWrapper
 from textwrap import fill
-from typing import Any, NoReturn
+from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError, CommandParser, SystemCheckError
 from django.db import Error, connections
@@ -47,29 +46,6 @@ from django_pgbroker.registry import explain_import_error, registry
 from django_pgbroker.runtime.tracing import flush_spans
 from django_pgbroker.tenancy import ALL_TENANTS, unless_active
 
-EVERYDAY_COMMANDS = {
-    "pgbroker_worker": "Start a worker to run jobs.",
-    "pgbroker_status": "Show queues, workers and schedules.",
-    "pgbroker_jobs": "List, inspect, cancel and retry jobs.",
-    "pgbroker_redrive": "Return dead letters to their queues.",
-    "pgbroker_doctor": "Diagnose the running database and workers.",
-}
-
-_CONFUSABLE = {
-    "pgbroker_workers": "List and control the running workers.",
-    "pgbroker_roles": "Create Django permission groups.",
-    "pgbroker_dbroles": "Create PostgreSQL roles.",
-    "pgbroker_check": "Test new code against stored jobs before a deploy.",
-}
-_PURPOSES = EVERYDAY_COMMANDS | _CONFUSABLE
-
-#: Pairs of commands that are easy to confuse.
-SIMILAR_COMMANDS = (
-    ("pgbroker_worker", "pgbroker_workers"),
-    ("pgbroker_roles", "pgbroker_dbroles"),
-    ("pgbroker_check", "pgbroker_doctor"),
-)
-
 
 class PrintableCommand(BaseCommand):
     """The base of every command. It shortens error messages and removes their control characters.
@@ -83,23 +59,13 @@ class PrintableCommand(BaseCommand):
     needs_all_job_types = True
 
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
-        """Django has no hook for the parser class, so its parser becomes the parent of ours."""
-        parent = super().create_parser(prog_name, subcommand, **kwargs)
-        parser = PrintableParser(
-            parents=[parent],
-            add_help=False,
-            prog=parent.prog,
-            description=parent.description,
-            formatter_class=RawDescriptionHelpFormatter if self.epilog else parent.formatter_class,
-            epilog=self.epilog or parent.epilog,
-            missing_args_message=parent.missing_args_message,
-            called_from_command_line=parent.called_from_command_line,
-        )
-        parser.footer = _write_footer(subcommand)
-        return parser
+        if self.epilog:
+            kwargs |= {"epilog": self.epilog, "formatter_class": RawDescriptionHelpFormatter}
+        return super().create_parser(prog_name, subcommand, **kwargs)
 
     def run_from_argv(self, argv: list[str]) -> None:
-        _print_utf8_as_fallback()
+        if isinstance(sys.stdout, TextIOWrapper):  # An action must not fail to print its outcome after it is done.
+            sys.stdout.reconfigure(errors="backslashreplace")
         try:
             super().run_from_argv(argv)
         finally:
@@ -138,51 +104,6 @@ def _refuse_inline() -> None:
                 "This command is not available with PGBROKER['INLINE'], which runs each job in the process that "
                 "enqueues it and stores no jobs. To use it, turn INLINE off and use PostgreSQL."
             )
-
-
-class PrintableParser(CommandParser):
-    footer = ""
-
-    def format_help(self) -> str:
-        return super().format_help() + self.footer
-
-    def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
-        given = sys.argv[1:] if args is None else args
-        options, rest = super().parse_known_args([read_utf8(each) for each in given], namespace)
-        if getattr(options, "pythonpath", None):
-            options.pythonpath = read_path(options.pythonpath)
-        return options, rest
-
-    def error(self, message: str) -> NoReturn:  # type: ignore[misc]
-        super().error(_clean(message))
-
-
-def read_utf8(text: str) -> str:
-    """Decode the bytes that the locale's encoding could not decode, as with ``LC_ALL=C``, if they are valid UTF-8."""
-    try:
-        return text.encode("utf-8", "surrogateescape").decode()
-    except UnicodeError:
-        return text
-
-
-def read_path(text: str) -> str:
-    """Undo ``read_utf8()`` for a path, which Python encodes with the locale's encoding."""
-    try:
-        os.fsencode(text)
-    except UnicodeEncodeError:
-        return os.fsdecode(text.encode("utf-8", "surrogateescape"))
-    return text
-
-
-def _print_utf8_as_fallback() -> None:
-    """Print the characters that the locale's encoding lacks as UTF-8, instead of failing after the action is done."""
-
-    def encode(error: Any) -> tuple[bytes, int]:
-        return error.object[error.start : error.end].encode("utf-8", "backslashreplace"), error.end
-
-    if isinstance(sys.stdout, TextIOWrapper) and codecs.lookup(sys.stdout.encoding).name != "utf-8":
-        codecs.register_error("pgbroker_utf8", encode)
-        sys.stdout.reconfigure(errors="pgbroker_utf8")
 
 
 def _clean(message: str) -> str:
@@ -327,7 +248,7 @@ class BrokerCommand(DatabaseCommand):
         command = f"manage.py {self.__module__.rpartition('.')[2]} {name}"
         if not hasattr(parser, "pgbroker_subcommands"):
             parser.pgbroker_subcommands = parser.add_subparsers(  # type: ignore[attr-defined]
-                title="subcommands", metavar="SUBCOMMAND", required=True, parser_class=PrintableParser
+                title="subcommands", metavar="SUBCOMMAND", required=True
             )
         subparser: CommandParser = parser.pgbroker_subcommands.add_parser(  # type: ignore[attr-defined]
             name,
@@ -392,14 +313,3 @@ def _add_common_options(parser: CommandParser) -> None:
 
 def _write_epilog(examples: str) -> str:
     return "\n".join(["examples:", *(f"  {line}" for line in examples.strip().splitlines()), "", EXIT_CODES_HELP])
-
-
-def contrast(pair: tuple[str, str]) -> str:
-    return " ".join(f"Use `{name}` to {_PURPOSES[name][0].lower()}{_PURPOSES[name][1:]}" for name in pair)
-
-
-def _write_footer(command: str) -> str:
-    """Return the end of a command's help."""
-    lines = [f"{fill(contrast(pair))}\n" for pair in SIMILAR_COMMANDS if command in pair]
-    lines += ["everyday commands:", *(f"  {name:18}{purpose}" for name, purpose in EVERYDAY_COMMANDS.items())]
-    return "\n" + "\n".join(lines) + "\n"

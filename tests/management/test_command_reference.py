@@ -1,4 +1,4 @@
-"""The command reference is up to date and documents every JSON key, and the help guides new users."""
+"""The command reference is up to date and documents every JSON key."""
 
 import argparse
 import re
@@ -10,11 +10,10 @@ from django.utils import timezone
 
 from django_pgbroker import open_breaker
 from django_pgbroker.domain.schedules.spec import read_schedule
-from django_pgbroker.management.base import EVERYDAY_COMMANDS, SIMILAR_COMMANDS
 from django_pgbroker.management.errors import ExitCode
 from tests import factories
 from tests.management.commands import audit, run
-from tools.write_reference import COMMANDS_PAGE
+from tools.write_reference import COMMANDS_PAGE, EVERYDAY_COMMANDS
 
 PAGE = COMMANDS_PAGE.read_text(encoding="utf-8")
 COMMAND_NAMES = sorted(
@@ -40,13 +39,6 @@ def test_page_starts_with_the_everyday_commands_and_has_every_command():
     names = re.findall(r"^## (pgbroker_\w+)$", PAGE, re.MULTILINE)
 
     assert (names[:5], sorted(names)) == (list(EVERYDAY_COMMANDS), COMMAND_NAMES)
-
-
-def test_help_names_the_everyday_commands_and_the_similar_command():
-    similar = {name: set(pair) for pair in SIMILAR_COMMANDS for name in pair}
-    for name in COMMAND_NAMES:
-        _, parser = next(parsers_of(name))
-        assert {*EVERYDAY_COMMANDS, *similar.get(name, ())} <= set(re.findall(r"\w+", parser.format_help()))
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,6 @@ from typing import TextIO
 from django.core.management.base import CommandError, CommandParser
 
 from django_pgbroker.domain.formatting import counted
-from django_pgbroker.management.base import read_path
 from django_pgbroker.management.errors import ExitCode
 from django_pgbroker.management.personal_data_command import PersonalDataCommand
 from django_pgbroker.operations.personal_data.export import export_data
@@ -27,9 +26,7 @@ manage.py pgbroker_export --match user_id=42 --output user.jsonl --reveal --reas
 
     def add_arguments(self, parser: CommandParser) -> None:
         super().add_arguments(parser)
-        parser.add_argument(
-            "--output", required=True, type=read_path, metavar="FILE", help="Create this file. It must not exist."
-        )
+        parser.add_argument("--output", required=True, metavar="FILE", help="Create this file. It must not exist.")
         parser.add_argument(
             "--reveal", action="store_true", help="Decrypt sensitive arguments instead of redacting them."
         )

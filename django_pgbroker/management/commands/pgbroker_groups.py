@@ -11,7 +11,7 @@ from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.domain.workflows.group_filter import GroupFilter
 from django_pgbroker.management.action_command import SHOWN_ENTRIES, ActionCommand, Call
 from django_pgbroker.management.options.common import add_paging_options, parse_id, write_next_page_hint
-from django_pgbroker.management.output.graph import can_draw, draw_graph, encode_graph
+from django_pgbroker.management.output.graph import draw_graph, encode_graph
 from django_pgbroker.management.output.run_groups import (
     GROUP_COLUMNS,
     encode_group,
@@ -125,7 +125,7 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
             write_json(self.stdout, encode_graph(graph))
             return
         paint = self._paint if self.stdout.isatty() else str
-        drawn = draw_graph(graph, is_plain=options.ascii or not can_draw(self.stdout), group_id=group_id, paint=paint)
+        drawn = draw_graph(graph, is_plain=options.ascii, group_id=group_id, paint=paint)
         self.stdout.write("\n".join(drawn or ["The run group has no members."]))
 
     def perform(self, options: Namespace, call: Call) -> None:

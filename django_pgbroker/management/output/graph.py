@@ -3,8 +3,6 @@
 from collections.abc import Callable
 from typing import Any
 
-from django.core.management.base import OutputWrapper
-
 from django_pgbroker.domain.text import make_printable
 from django_pgbroker.domain.workflows.graph import Graph, Line, Link, Node, NodeKind, lay_out
 
@@ -27,15 +25,6 @@ def draw_graph(graph: Graph, *, is_plain: bool, group_id: int | None = None, pai
     if graph.left_out:
         lines.append(f"… and at least {graph.left_out:,} more".replace("…", "..." if is_plain else "…"))
     return lines
-
-
-def can_draw(out: OutputWrapper) -> bool:
-    """Return whether the output's encoding supports box-drawing characters."""
-    try:
-        "".join(_GLYPHS).encode(getattr(out, "encoding", None) or "utf-8")
-    except (UnicodeEncodeError, LookupError):
-        return False
-    return True
 
 
 def encode_graph(graph: Graph) -> dict[str, Any]:

@@ -10,7 +10,6 @@ from django.utils import translation
 from django_pgbroker.domain.formatting import describe_age, describe_seconds, describe_wait
 from django_pgbroker.domain.text import make_printable
 from django_pgbroker.management.output.audit import AUDIT_COLUMNS, audit_row
-from django_pgbroker.management.output.graph import can_draw
 from django_pgbroker.management.output.text import format_time, write_fields, write_rows
 from django_pgbroker.operations.schedules.history import Heatmap
 from django_pgbroker.presenters.values import (
@@ -28,7 +27,6 @@ from django_pgbroker.presenters.values import (
 )
 
 _GLYPHS = {"none": "·", "made": "▪", "skipped": "s", "missed": "m", "failed": "X"}
-_PLAIN_GLYPHS = {**_GLYPHS, "none": ".", "made": "o"}
 
 
 def describe_due_time(next_run_at: datetime, now: datetime) -> str:
@@ -37,15 +35,14 @@ def describe_due_time(next_run_at: datetime, now: datetime) -> str:
     return describe_wait(seconds) if seconds > 0 else f"due {describe_age(-seconds)}"
 
 
-def draw_heatmap(heatmap: Heatmap, *, is_plain: bool) -> list[str]:
+def draw_heatmap(heatmap: Heatmap) -> list[str]:
     """Draw one line per week, starting on Monday, with a character for each day's worst outcome."""
-    glyphs = _PLAIN_GLYPHS if is_plain else _GLYPHS
     lines: list[str] = []
     for number, day in enumerate(heatmap.days):
         if number == 0 or day.day.weekday() == 0:
             lines.append(f"{day.day:%Y-%m-%d}  {' ' * day.day.weekday()}")
-        lines[-1] += glyphs[day.worst]
-    legend = ", ".join(f"{glyph} {'created' if outcome == 'made' else outcome}" for outcome, glyph in glyphs.items())
+        lines[-1] += _GLYPHS[day.worst]
+    legend = ", ".join(f"{glyph} {'created' if outcome == 'made' else outcome}" for outcome, glyph in _GLYPHS.items())
     return [*lines, legend]
 
 
@@ -91,7 +88,7 @@ def _write_section(out: OutputWrapper, section: Section, now: datetime | None) -
         rows = [[_text(cell) for cell in row] for row in table.rows]
         write_rows(out, names, rows, full_width=table.full_width)
     if section.drawing:
-        out.write("\n".join(draw_heatmap(section.drawing, is_plain=not can_draw(out))))
+        out.write("\n".join(draw_heatmap(section.drawing)))
     if remark := _text(section.remark):
         out.write(make_printable(remark))
     if section.text:
