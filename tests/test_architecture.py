@@ -66,6 +66,8 @@ ENTRY_POINTS_WITH_SQL = {
 
 #: Imports inside a function, with the reason. Any module of ``admin`` may have them, because every process imports it.
 LATE_IMPORTS = {
+    "django_pgbroker.management.output.text": "only a table that is too wide for the terminal needs rich",
+    "django_pgbroker.management.commands.pgbroker_status": "only --watch needs rich",
     "django_pgbroker.metrics.samples": "only a process that is scraped needs prometheus-client",
     "django_pgbroker.outbox.senders.kombu_client": "only a Celery destination needs celery",
     "django_pgbroker.apps": "only migrate needs the code that adds permissions",

@@ -293,30 +293,6 @@ def test_invalid_interval_is_rejected(seconds):
         call_command("pgbroker_status", f"--watch={seconds}", stdout=FakeTerminal())
 
 
-def test_only_watch_requires_rich_and_suggests_installing_it(broker_database):
-    program = (
-        "import sys; sys.modules['rich'] = None; sys.stdout.isatty = lambda: True;"
-        "from django.core.management import execute_from_command_line as run; run(['manage.py', *sys.argv[1:]])"
-    )
-    environment = {
-        **os.environ,
-        "DATABASE_URL": database_url(),
-        "DJANGO_SETTINGS_MODULE": "example_project.settings",
-    }
-
-    def status(*arguments: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run(
-            [sys.executable, "-c", program, "pgbroker_status", *arguments],
-            cwd=PROJECT, env=environment, capture_output=True, text=True, check=False,
-        )  # fmt: skip
-
-    assert status().returncode == 0
-    watched = status("--watch")
-    assert watched.returncode == 1
-    assert "pip install" in watched.stderr
-    assert "rich" in watched.stderr
-
-
 @pytest.mark.parametrize(
     ("total", "wanted", "shares"),
     [

@@ -38,15 +38,6 @@ from django_pgbroker.operations.queries.problems import (
 from django_pgbroker.operations.schedules.health import ScheduleHealth, read_schedule_health
 from django_pgbroker.operations.schedules.overview import LATE_AFTER
 
-try:
-    from rich.console import Console
-
-    from django_pgbroker.management.output.status_board import StatusBoard
-except ModuleNotFoundError as missing:
-    if missing.name is None or missing.name.partition(".")[0] != "rich":
-        raise
-    StatusBoard = None  # type: ignore[assignment, misc]
-
 #: The default refresh interval of ``--watch``.
 _WATCH_SECONDS = 2.0
 
@@ -105,7 +96,7 @@ class Command(DatabaseCommand):
             const=_WATCH_SECONDS,
             metavar="SECONDS",
             help=f"Show a live dashboard that refreshes every SECONDS (default: {_WATCH_SECONDS:g}) until you "
-            "press Ctrl-C. Requires the rich package.",
+            "press Ctrl-C.",
         )
         add_database_option(parser)
 
@@ -141,10 +132,10 @@ class Command(DatabaseCommand):
             raise CommandError(
                 "--watch requires a terminal and cannot be combined with --json. In scripts, use --json alone."
             )
-        if StatusBoard is None:
-            raise CommandError(
-                "--watch requires the rich package. Install it with `pip install 'django-pgbroker[watch]'`."
-            )
+        from rich.console import Console  # noqa: PLC0415
+
+        from django_pgbroker.management.output.status_board import StatusBoard  # noqa: PLC0415
+
         StatusBoard(database, seconds, Console()).run()
 
 

@@ -16,15 +16,11 @@ from django.core.management.base import OutputWrapper
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.text import make_printable
 
-#: The maximum cell width on a terminal. Piped output, JSON and ``show`` have the full text.
-MAX_CELL_WIDTH = 60
-_MIN_COLUMN_WIDTH = 7
 #: Optional columns are dropped before text is truncated below this width.
 _READABLE_WIDTH = 40
-_GAP = 2
 _TIMESTAMP = re.compile(r"\d{4}-(\d\d-\d\d)T(\d\d:\d\d):\d\dZ")
-#: Fingerprints and shortened times are useless if they are truncated.
-_NEVER_TRUNCATED = re.compile(r"[0-9a-f]{16}|\d\d-\d\d \d\d:\d\dZ|")
+#: The values of these columns are useless if they are truncated.
+_NEVER_TRUNCATED = ("id", "fingerprint")
 
 
 def align_columns(header: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
@@ -83,68 +79,32 @@ def _merge(key: str, old: Any, new: Any, alias: str) -> Any:
 
 def fit_table(
     header: Sequence[str], rows: Sequence[Sequence[str]], width: int, optional_columns: Sequence[str] = ()
-) -> tuple[Sequence[str], Sequence[Sequence[str]]]:
-    """Fit a table into ``width`` characters if possible. Headers are never truncated.
+) -> list[str]:
+    """Return the lines of a table that is at most ``width`` characters wide.
 
-    This drops empty columns, shortens times, drops the ``optional_columns`` in order, and then truncates long cells.
+    This shortens times, drops empty columns and then the ``optional_columns`` in order, and truncates long cells.
     """
-    table = [[make_printable(cell) for cell in row] for row in rows]
-    if _measure(header, table) > width:
-        header, table = _drop_empty_columns(header, table)
-    if _measure(header, table) > width:
-        table = [[_TIMESTAMP.sub(r"\1 \2Z", cell) for cell in row] for row in table]
+    if max(map(len, lines := align_columns(header, rows))) <= width:
+        return lines
+    columns = {
+        name: [_TIMESTAMP.sub(r"\1 \2Z", make_printable(cell)) for cell in cells]
+        for name, *cells in zip(header, *rows, strict=True)
+        if any(cell and (name, cell) != ("tenant", DEFAULT_TENANT) for cell in cells)
+    }
     for name in optional_columns:
-        if _measure(header, table, _READABLE_WIDTH) > width:
-            header, table = _keep_columns(header, table, [index for index, each in enumerate(header) if each != name])
-    widths = _choose_widths(header, table, width)
-    return header, [[_truncate(cell, length) for cell, length in zip(row, widths, strict=True)] for row in table]
+        if sum(min(max(map(len, [key, *cells])), _READABLE_WIDTH) + 2 for key, cells in columns.items()) - 2 > width:
+            columns.pop(name, None)
+    return _truncate_columns(columns, width)
 
 
-def _measure(header: Sequence[str], table: Sequence[Sequence[str]], max_width: int = MAX_CELL_WIDTH) -> int:
-    """Return the width of the table's lines."""
-    longest = [max(len(name), *lengths) for name, lengths in zip(header, _list_lengths(table), strict=True)]
-    return sum(min(length, max_width) for length in longest) + _GAP * (len(header) - 1)
+def _truncate_columns(columns: Mapping[str, Sequence[str]], width: int) -> list[str]:
+    from rich import console, table, text  # noqa: PLC0415
 
-
-def _list_lengths(table: Sequence[Sequence[str]]) -> list[list[int]]:
-    return [[len(cell) for cell in column] for column in zip(*table, strict=True)]
-
-
-def _drop_empty_columns(header: Sequence[str], table: Sequence[Sequence[str]]) -> tuple[list[str], list[list[str]]]:
-    """Drop empty columns, and the tenant column if it only has the default tenant."""
-    empty_values = {"tenant": {"", DEFAULT_TENANT}}
-    kept = [index for index, name in enumerate(header) if {row[index] for row in table} - empty_values.get(name, {""})]
-    return _keep_columns(header, table, kept)
-
-
-def _keep_columns(
-    header: Sequence[str], table: Sequence[Sequence[str]], kept: list[int]
-) -> tuple[list[str], list[list[str]]]:
-    return [header[index] for index in kept], [[row[index] for index in kept] for row in table]
-
-
-def _choose_widths(header: Sequence[str], table: Sequence[Sequence[str]], width: int) -> list[int]:
-    """Return the column widths, shrinking the widest columns first."""
-    widths = [min(max(lengths), MAX_CELL_WIDTH) for lengths in _list_lengths(table)]
-    min_widths = [
-        max(each, len(name)) if all(map(_NEVER_TRUNCATED.fullmatch, column)) else max(_MIN_COLUMN_WIDTH, len(name))
-        for name, each, column in zip(header, widths, zip(*table, strict=True), strict=True)
-    ]
-    room = width - _GAP * (len(header) - 1)
-    while sum(map(max, widths, map(len, header))) > room:
-        column = max(range(len(header)), key=lambda index: widths[index] - min_widths[index])
-        if widths[column] <= min_widths[column]:
-            break
-        widths[column] -= 1
-    return widths
-
-
-def _truncate(text: str, length: int) -> str:
-    """Truncate the middle, because names can differ at either end."""
-    if len(text) <= length:
-        return text
-    tail = (length - 1) // 2
-    return f"{text[: length - 1 - tail]}…{text[len(text) - tail :]}"
+    grid = table.Table.grid(*(table.Column(no_wrap=name in _NEVER_TRUNCATED) for name in columns), padding=(0, 2))
+    for row in [columns, *zip(*columns.values(), strict=True)]:
+        grid.add_row(*(text.Text(cell, no_wrap=True) for cell in row))  # A plain string would be read as markup.
+    console.Console(file=(out := StringIO()), width=width, height=1, color_system=None).print(grid)
+    return [line.rstrip() for line in out.getvalue().splitlines()]
 
 
 def write_rows(
@@ -169,9 +129,8 @@ def write_rows(
             out.write_piped_table(lines[0], lines[1:])
             return
     elif rows:
-        lines = align_columns(
-            *((header, rows) if full_width else fit_table(header, rows, get_terminal_size().columns, optional_columns))
-        )
+        width = get_terminal_size().columns
+        lines = align_columns(header, rows) if full_width else fit_table(header, rows, width, optional_columns)
     else:
         lines = [empty] if empty else []
     if lines:
