@@ -116,4 +116,5 @@ def _describe_docstring(entry: Documented) -> Iterator[str]:
 
 
 def _wrap(text: str, indent: str = "") -> str:
+    text = " ".join(text.split())
     return textwrap.fill(text, WIDTH, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False)
