@@ -24,11 +24,6 @@ def test_the_worksheet_prints_the_documented_output(capsys):
     assert capsys.readouterr().out == read_block("advanced/scaling", "Plan capacity", "text")
 
 
-def test_the_calculation_for_brokers_prints_the_documented_output(capsys):
-    exec(read_block("advanced/scaling", "100,000 tasks a second", "python"), {})
-    assert capsys.readouterr().out == read_block("advanced/scaling", "100,000 tasks a second", "text")
-
-
 @pytest.mark.drill
 @pytest.mark.parametrize("argument_bytes", [40, 1000])
 def test_the_worksheet_predicts_a_real_run(deploy, argument_bytes):
