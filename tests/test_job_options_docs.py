@@ -31,7 +31,7 @@ from tests.worker.claims import make_claim
 from tests.worker.links import make_fake_context
 
 PAGE = Path(__file__).resolve().parents[1] / "docs/reference/options.md"
-DECLARED, GIVEN, CONTEXT = re.split(r"^## ", PAGE.read_text(), flags=re.MULTILINE)[1:4]
+DECLARED, GIVEN = re.split(r"^## ", PAGE.read_text(), flags=re.MULTILINE)[1:3]
 REFUSED = (ConfigurationError, InvalidName, InvalidOption)
 
 
@@ -152,11 +152,12 @@ def test_documented_enqueue_option_bounds_are_enforced(name, bounds):
             resolve_options(declare(), JobOptions(**{name: value}), Settings())
 
 
-def test_page_lists_every_job_context_attribute():
+def test_api_page_lists_every_job_context_attribute():
     made = {*vars(JobContext), *vars(make_fake_context(make_claim()))}
     own = {name for name in made if not name.startswith("_")}
-    named = set(re.findall(r"`(\w+)(?:\(\))?`", " ".join(re.findall(r"^\| (`.*?) \|", CONTEXT, re.MULTILINE))))
-    assert named == own
+    entry = PAGE.with_name("api.md").read_text().partition("\n### `JobContext`\n")[2].partition("\n### ")[0]
+    attributes = re.findall(r"^- `(\w+)`", entry.partition("\n#### ")[0], re.MULTILINE)
+    assert {*attributes, *re.findall(r"^#### `JobContext\.(\w+)`", entry, re.MULTILINE)} == own
 
 
 @pytest.mark.parametrize("directive", [Retry, Snooze, Cancel, Discard])

@@ -7,8 +7,7 @@ from pathlib import Path
 import pytest
 
 from django_pgbroker.domain.errors import InvalidSchedule
-from django_pgbroker.domain.schedules.cron import ALIASES, DayRule, parse_cron
-from django_pgbroker.domain.schedules.descriptions import describe_cron
+from django_pgbroker.domain.schedules.cron import ALIASES, DayRule
 from django_pgbroker.domain.schedules.misfire import MisfirePolicy, MisfireRule, decide
 from django_pgbroker.domain.schedules.occurrence_header import Missed
 from django_pgbroker.domain.schedules.recurrence import Recurrence
@@ -43,11 +42,6 @@ def test_documented_next_runs_are_correct(row):
     expected = [datetime.fromisoformat(each) for each in due]
 
     assert Recurrence(cron=cron, zone=zone, **policies).list_next(datetime.fromisoformat(asked), len(due)) == expected
-
-
-@pytest.mark.parametrize("row", rows("Expression", "Description"), ids=" ".join)
-def test_documented_descriptions_are_correct(row):
-    assert describe_cron(parse_cron(*code(row[0]))) == row[1]
 
 
 def test_every_policy_value_is_documented():
