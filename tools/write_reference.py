@@ -304,7 +304,8 @@ def _table(head: tuple[str, ...], rows: Iterable[tuple[object, ...]]) -> str:
 
 
 def _join(*parts: str) -> str:
-    return "\n\n".join(part if part.startswith("|") else textwrap.fill(part, 120) for part in parts) + "\n"
+    blocks = (part if part.startswith("|") else textwrap.fill(part, 120, break_on_hyphens=False) for part in parts)
+    return "\n\n".join(blocks) + "\n"
 
 
 PAGES = {
