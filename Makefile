@@ -85,7 +85,7 @@ drill-extended: test-all
 drill-setups: compile-tests
 	@$(PYTEST) -m "" tests/project_setups $(PYTEST_ARGS)
 
-drill-released: environment ## Run the last release's own tests on this code (or an earlier one's: ARGS=--release=0.3.0)
+drill-released: environment ## Run the last release's own tests on this code
 	@$(RUN) -m tests.compatibility.released_tests $(ARGS) $(PYTEST_ARGS)
 
 drill-oldest: oldest-environment

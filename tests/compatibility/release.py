@@ -27,11 +27,24 @@ RELEASES = {
     "0.6.0": "01a7c88ad69fec48e45386a6f24b3c6e81e34258",
 }
 
+#: Only this one has to run beside the working tree, and after a rollback from it.
+LAST_RELEASE = [*RELEASES][-1]
+
 
 def releases_since(first: str) -> list:
     """Return the cases for features of ``first``. CI runs that release and the newest, and those between are drills."""
     names = list(RELEASES)[list(RELEASES).index(first) :]
     return [pytest.param(name, marks=pytest.mark.drill if name in names[1:-1] else ()) for name in names]
+
+
+def read_documented_names() -> dict[tuple[str, str], set[str]]:
+    """Return the names in ``documented_names.txt`` by their kind and subject."""
+    found = {}
+    for line in Path(__file__).with_name("documented_names.txt").read_text().splitlines():
+        if line and not line.startswith("#"):
+            kind, subject, *names = line.split()
+            found.setdefault((kind, subject), set()).update(names)
+    return found
 
 
 def extract_release(commit: str, folder: Path, paths=("django_pgbroker", "docs", "pyproject.toml")) -> Path:

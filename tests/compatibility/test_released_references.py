@@ -31,4 +31,4 @@ def test_private_names_are_found(tmp_path, body, is_private):
     (tmp_path / "tests").mkdir()
     (tmp_path / "tests/test_it.py").write_text(SOURCE.format(body))
 
-    assert bool(References(tmp_path, "0.4.0").find_private("tests.test_it.test")) is is_private
+    assert bool(References(tmp_path).find_private("tests.test_it.test")) is is_private

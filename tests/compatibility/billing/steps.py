@@ -7,6 +7,7 @@ import json
 import time
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from io import StringIO
 from pathlib import Path
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -14,7 +15,6 @@ from zoneinfo import ZoneInfo
 from django.core.management import call_command
 from django.db import transaction
 from django.utils import timezone
-from shop import json_keys
 
 import django_pgbroker as broker
 from django_pgbroker import JobHandle, JobState, outbox
@@ -164,11 +164,16 @@ def enqueue_forwarded():
         time.sleep(0.02)
 
 
+def run_for_json(line):
+    call_command(*f"pgbroker_{line} --json".split(), stdout=(output := StringIO()))
+    return json.loads(output.getvalue())
+
+
 def finish():
     """With running workers, unblock what the other steps left and check its results."""
     ids = recall()
-    assert [each["tenant"] for each in json_keys.run("holds list --database default")["holds"]] == ["acme"]
-    [limit] = json_keys.run("limits show mail")["limits"]
+    assert [each["tenant"] for each in run_for_json("holds list --database default")["holds"]] == ["acme"]
+    [limit] = run_for_json("limits show mail")["limits"]
     assert (limit["value"]["per_seconds"], limit["declared"]["per_seconds"]) == (3600, 60)
 
     # The rate limit's key is still exhausted, and the crashed worker's job still has its slot.
@@ -192,10 +197,3 @@ def finish():
     assert JobHandle(ids["arrived"]).wait(60) == Decimal(7)
     for handle, result in keyed:
         assert handle.wait(60) == result
-
-
-def describe():
-    """Write the JSON keys of the commands that combine the results of several databases."""
-    commands = "status; check; queues list; schedules sync; reencrypt; holds place acme --reason audit; holds list"
-    lines = {key for line in commands.split("; ") for key in json_keys.keys_of(line, "several_databases:")}
-    Path("surface.txt").write_text("\n".join(lines))

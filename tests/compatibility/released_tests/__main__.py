@@ -1,11 +1,10 @@
-"""Extract a release from git, replace its package with the working tree's, and run pytest there."""
+"""Extract the last release from git, replace its package with the working tree's, and run pytest there."""
 
-import argparse
 import shutil
 import subprocess
 import sys
 
-from tests.compatibility.release import RELEASES, ROOT, extract_release
+from tests.compatibility.release import LAST_RELEASE, RELEASES, ROOT, extract_release
 from tests.fixtures.server import embedded_binaries
 
 #: Taken from the working tree: the package, this drill, and the fixtures that must follow the package's internals.
@@ -14,9 +13,6 @@ django_pgbroker pytest_pgbroker tests/compatibility tests/fixtures tests/mainten
 tests/worker/workers.py tests/celery_recording/conftest.py tests/database_configurations/project/__main__.py
 tests/management/commands.py
 """
-
-#: Private packages whose modules were in the parent package in a release, where its fixtures still import them.
-MOVED = ["django_pgbroker/runtime/db"]
 
 #: These test the repository, the schema or internals, even where they import nothing private.
 INTERNAL = """
@@ -46,20 +42,10 @@ tracing/test_sentry_processes.py
 """
 
 
-def forward_moved_modules(folder):
-    for path in (each for package in MOVED for each in (folder / package).glob("[!_]*.py")):
-        name = ".".join(path.relative_to(folder).with_suffix("").parts)
-        source = f"import importlib, sys\nsys.modules[__name__] = importlib.import_module({name!r})\n"
-        (path.parent.parent / path.name).write_text(source)
-
-
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, epilog="Other arguments go to pytest.")
-    parser.add_argument("--release", choices=list(RELEASES)[2:], default=list(RELEASES)[-1])
-    options, others = parser.parse_known_args()
-    folder = ROOT / ".tools/released" / options.release  # The same path each time, so that its bytecode is cached.
+    folder = ROOT / ".tools/released"  # The same path each time, so that its bytecode is cached.
     shutil.rmtree(folder, ignore_errors=True)
-    extract_release(RELEASES[options.release], folder, paths=())
+    extract_release(RELEASES[LAST_RELEASE], folder, paths=())
     for path in CURRENT.split():
         if (ROOT / path).is_dir():
             if not path.startswith("tests/"):  # A release may load fixtures that have been removed since.
@@ -67,15 +53,14 @@ def main():
             shutil.copytree(ROOT / path, folder / path, dirs_exist_ok=True)
         else:
             shutil.copy2(ROOT / path, folder / path)
-    forward_moved_modules(folder)
     command = [
         *(sys.executable, "-m", "pytest", "-n", "auto", "--maxprocesses=4", "-m", "not drill", "-rfEs"),
         *("-p", "tests.fixtures.deliveries"),
-        *("-p", f"{__package__}.plugin", f"--release={options.release}", f"--postgres-bin={embedded_binaries()}"),
+        *("-p", f"{__package__}.plugin", f"--postgres-bin={embedded_binaries()}"),
         *(f"--ignore=tests/{each}" for each in (INTERNAL + TOO_SLOW).split()),
         *(f"--deselect=tests/{each}" for each in INTERNAL_TESTS.split()),
     ]
-    return subprocess.run([*command, *others], cwd=folder, check=False).returncode
+    return subprocess.run([*command, *sys.argv[1:]], cwd=folder, check=False).returncode
 
 
 sys.exit(main())

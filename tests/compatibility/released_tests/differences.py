@@ -1,4 +1,4 @@
-"""For each release, the wrong results that have been corrected, and its tests that expect them.
+"""The last release's wrong results that have been corrected, and its tests that expect them.
 
 A listed test must fail. Don't list one for any other reason: repair the package instead.
 """
@@ -8,129 +8,105 @@ BAD_INPUT_TEST = "operations/test_enqueue_functions.py::test_the_public_function
 INVALID_TEST = "known_bugs/test_invalid_json_values.py::test_invalid_argument_is_rejected_with_its_path_before_sql"
 
 DIFFERENCES = {
-    "0.4.0": {
-        "A worker took two connections more than it needs, and its budget counted them.": [
-            "management/test_worker.py::test_until_empty_runs_all_jobs_and_prints_a_banner",
-            "management/test_worker.py::test_too_few_free_connections_is_a_warning",
-        ],
-        "A misspelled argument passed through a decorator, and the job became a dead letter.": [
-            "worker/test_declarations.py::test_a_call_is_treated_alike_with_and_without_the_source_of_the_decorator",
-        ],
-        "A result waited for a task that its own transaction kept from starting.": [
-            "celery_broker/test_tasks.py::test_celerys_own_result_class_waits_inside_the_transaction",
-        ],
-        "Messages weren't delivered, because a missing SQS queue wasn't created in the destination's region.": [
-            "outbox/test_outbox_mock_servers.py::test_an_sqs_message_waits_until_its_queue_exists",
-        ],
-        "Pipes lacked the columns that scripts read by name. They follow the others.": [
-            "management/test_groups.py::test_list_shows_progress_and_supports_filters",
-            "management/test_workers.py::test_list_shows_state_concurrency_queues_and_control_commands",
-        ],
-        "A failed task was logged as a warning, so handlers for errors missed it.": [
-            "django_tasks_backend/test_error_mail.py::test_failed_tasks_send_no_email_each_if_alerts_report_them[alerts0-0]",
-        ],
-    },
-    "0.6.0": {
-        "A job got the session of an earlier job. The middleware that reset it is removed.": [
-            "celery_broker/test_sessions.py::test_a_persistent_connection_keeps_its_session",
-            "database_configurations/test_configurations.py::test_a_stage_that_only_postgresql_rejects_is_escaped",
-            "database_configurations/test_sessions.py::test_atomic_job_gets_idle_in_transaction_timeout[5min-5min]",
-            "testing/test_transactions.py::test_settings_do_not_leak[middleware1-TestCase]",
-            "testing/test_transactions.py::test_settings_do_not_leak[middleware1-TransactionTestCase]",
-            "worker/test_middleware.py::test_connection_hygiene_middleware_resets_session_settings",
-            "worker/test_session_limits.py::test_previous_session_value_is_restored",
-            f"{ROLE_TEST}[settings0-set role pg_monitor]",
-            f"{ROLE_TEST}[settings1-set session authorization pg_monitor]",
-            f"{ROLE_TEST}[settings3-set role pg_monitor]",
-        ],
-        "A graceful shutdown made a dead letter of a task that can't be repeated.": [
-            "celery_broker/test_processes.py::test_a_task_that_a_shutdown_interrupts_is_not_run_again",
-        ],
-        "A short outage used up a job's three default attempts, and a check only mentioned it.": [
-            "django_tasks_backend/test_running.py::test_run_jobs[3-FAILED-async_flaky-False]",
-            "django_tasks_backend/test_running.py::test_run_jobs[3-FAILED-flaky-False]",
-            "django_tasks_backend/test_running.py::test_run_jobs[3-FAILED-flaky-True]",
-            "operations/test_enqueue.py::test_a_job_gets_the_defaults_of_the_settings",
-            "optional_parts/test_commands.py::test_retry_advice_is_only_for_tasks_that_use_our_retries[django]",
-            "worker/test_default_retry.py::test_show_lists_its_delays",
-            "worker/test_failures.py::test_show_lists_retry_delays_per_error_class",
-        ],
-        "A refused login made a dead letter of a task, and only the next ones waited.": [
-            "celery_worker/test_connections.py::test_tasks_keep_running_on_a_full_server_after_the_shared_connection_is_lost",
-            "celery_worker/test_connections.py::test_tasks_wait_after_one_has_failed_to_log_in",
-        ],
-        "A plain worker left most queues unserved, and only warned of it.": [
-            "progress/test_burst.py::test_a_short_run_alerts_about_a_queue_that_it_does_not_serve",
-            "worker_processes/test_supervisor_report.py::test_a_supervisor_reports_once_and_child_processes_log_their_jobs",
-        ],
-        "The ID of a Django task could be guessed.": [
-            "django_tasks_backend/test_backend.py::test_a_cancelled_task_has_failed",
-            "django_tasks_backend/test_backend.py::test_a_stored_result_equals_the_enqueued_one",
-            "django_tasks_backend/test_backend.py::test_enqueueing_takes_one_statement",
-            "django_tasks_backend/test_backend.py::test_only_a_subclass_can_have_options_of_its_own",
-            "django_tasks_backend/test_backend.py::test_options_on_the_task_override_the_settings",
-            "django_tasks_backend/test_backend.py::test_overriding_the_setting",
-            "django_tasks_backend/test_backend.py::test_routes_override_the_declared_queue_but_not_using",
-            "django_tasks_backend/test_backend.py::test_the_admin_shows_arguments_by_name",
-            "django_tasks_backend/test_discovery.py::test_a_worker_and_its_children_run_only_the_discovered_tasks",
-            "django_tasks_backend/test_keep.py::test_only_failures_leave_rows_and_results",
-            "django_tasks_backend/test_running.py::test_a_duplicate_of_a_deleted_success_is_successful",
-            "django_tasks_backend/test_running.py::test_a_task_can_be_enqueued_as_a_job",
-            "django_tasks_backend/test_running.py::test_task_uses_the_default_retry_policy",
-        ],
-        "A query that stated no tenant could get that of an earlier transaction.": [
-            "tenant_context/test_database_setting.py::test_the_projects_queries_stay_as_they_are[atomic-default]",
-            "tenant_context/test_database_setting.py::test_the_projects_queries_stay_as_they_are[atomic-pool]",
-            "tenant_context/test_database_setting.py::test_the_projects_queries_stay_as_they_are[nullcontext-default]",
-            "tenant_context/test_database_setting.py::test_the_projects_queries_stay_as_they_are[nullcontext-pool]",
-        ],
-        "A job's log had the records of all loggers, without the project's masking.": [
-            "admin/test_log_hint.py::test_the_hint_is_shown_until_the_level_is_set[20-all-False]",
-            "worker/test_job_logs.py::test_each_failed_attempt_keeps_its_own_records_without_secrets",
-            "worker/test_job_logs.py::test_jobs_finish_while_logs_cannot_be_saved",
-            "worker/test_job_logs.py::test_the_setting_chooses_the_attempts[all-kept1]",
-            "worker/test_job_logs.py::test_the_setting_chooses_the_attempts[failed_or_long-kept0]",
-        ],
-        "A rollback left a task's lock behind, and a check only warned of it.": [
-            "celery_broker/test_checks.py::test_once_locks_need_a_chosen_timeout",
-            "celery_broker/test_checks.py::test_singleton_locks_need_an_expiry_and_their_own_url",
-        ],
-        "Only a task's page hid the values that its repr leaves out. They are now redacted everywhere.": [
-            "admin/test_celery_tasks.py::test_the_next_steps_are_shown_with_their_own_reprs",
-        ],
-        "A long transaction slowed down other sessions, unless a setting was changed. That setting is removed.": [
-            "enqueue_options/test_savepoints.py::test_a_refusal_stores_nothing_and_leaves_the_transaction_usable",
-            "enqueue_options/test_savepoints.py::test_the_setting_decides_whether_plain_calls_use_savepoints",
-        ],
-        "Sets and dicts with other keys than strings were refused, or lost as a result.": [
-            *(f"{INVALID_TEST}[{case}]" for case in ("a number as key", "None as key", "True as key", "set")),
-            "known_bugs/test_unique_keys.py::test_one_bad_item_in_a_keyed_bulk_enqueue_stores_no_job_and_no_key",
-            "operations/test_schedules.py::test_invalid_definition_is_rejected_and_nothing_is_stored[options3-InvalidSchedule-arguments]",
-            "operations/test_signals.py::test_a_payload_is_strict_json_of_limited_size[payload0-InvalidPayload]",
-            "worker/test_atomic.py::test_unserializable_result_does_not_roll_back_writes",
-            "worker/test_retries.py::test_unstorable_result_completes_job_and_raises_on_read",
-        ],
-        "Values were limited to 64 KiB by default.": [
-            "celery_broker/test_tasks.py::test_a_retry_survives_the_rollback_that_it_causes[large]",
-            "http_api/test_jobs_api.py::test_bad_requests_get_json_errors_and_enqueue_nothing",
-            "operations/test_signals.py::test_a_payload_is_strict_json_of_limited_size[payload1-PayloadTooLarge]",
-            "outbox/test_outbox_publish.py::test_encoding_stops_at_the_size_limit",
-        ],
-        "A step or a cursor that wasn't small, plain JSON failed its job, so the work was repeated.": [
-            "testing/test_context.py::test_steps_follow_the_rules_of_a_worker",
-            "worker/test_steps.py::test_unstorable_value_fails_only_its_job_and_error_names_path",
-        ],
-        "pgbroker.enqueue() had its own defaults, which null now leaves to the job type.": [
-            f"{BAD_INPUT_TEST}['tests.add', max_attempts => null-22023-max_attempts]",
-        ],
-        "pgbroker.enqueue() stored a job without its sequence key, and only warned of it.": [
-            "operations/test_sql_enqueue_rules.py::test_a_key_that_python_could_write_differently_is_skipped",
-        ],
-        "A call with another value of a sensitive argument was dropped as a repeat.": [
-            "sensitive_arguments/test_sensitive_jobs.py::test_idempotency_digest_is_independent_of_the_value",
-        ],
-        "A move took queues that the project doesn't name.": [
-            "celery_broker/test_moving.py::test_redis_queues_are_found_but_those_of_others_stay",
-        ],
-    },
+    "A job got the session of an earlier job. The middleware that reset it is removed.": [
+        "celery_broker/test_sessions.py::test_a_persistent_connection_keeps_its_session",
+        "database_configurations/test_configurations.py::test_a_stage_that_only_postgresql_rejects_is_escaped",
+        "database_configurations/test_sessions.py::test_atomic_job_gets_idle_in_transaction_timeout[5min-5min]",
+        "testing/test_transactions.py::test_settings_do_not_leak[middleware1-TestCase]",
+        "testing/test_transactions.py::test_settings_do_not_leak[middleware1-TransactionTestCase]",
+        "worker/test_middleware.py::test_connection_hygiene_middleware_resets_session_settings",
+        "worker/test_session_limits.py::test_previous_session_value_is_restored",
+        f"{ROLE_TEST}[settings0-set role pg_monitor]",
+        f"{ROLE_TEST}[settings1-set session authorization pg_monitor]",
+        f"{ROLE_TEST}[settings3-set role pg_monitor]",
+    ],
+    "A graceful shutdown made a dead letter of a task that can't be repeated.": [
+        "celery_broker/test_processes.py::test_a_task_that_a_shutdown_interrupts_is_not_run_again",
+    ],
+    "A short outage used up a job's three default attempts, and a check only mentioned it.": [
+        "django_tasks_backend/test_running.py::test_run_jobs[3-FAILED-async_flaky-False]",
+        "django_tasks_backend/test_running.py::test_run_jobs[3-FAILED-flaky-False]",
+        "django_tasks_backend/test_running.py::test_run_jobs[3-FAILED-flaky-True]",
+        "operations/test_enqueue.py::test_a_job_gets_the_defaults_of_the_settings",
+        "optional_parts/test_commands.py::test_retry_advice_is_only_for_tasks_that_use_our_retries[django]",
+        "worker/test_default_retry.py::test_show_lists_its_delays",
+        "worker/test_failures.py::test_show_lists_retry_delays_per_error_class",
+    ],
+    "A refused login made a dead letter of a task, and only the next ones waited.": [
+        "celery_worker/test_connections.py::test_tasks_keep_running_on_a_full_server_after_the_shared_connection_is_lost",
+        "celery_worker/test_connections.py::test_tasks_wait_after_one_has_failed_to_log_in",
+    ],
+    "A plain worker left most queues unserved, and only warned of it.": [
+        "progress/test_burst.py::test_a_short_run_alerts_about_a_queue_that_it_does_not_serve",
+        "worker_processes/test_supervisor_report.py::test_a_supervisor_reports_once_and_child_processes_log_their_jobs",
+    ],
+    "The ID of a Django task could be guessed.": [
+        "django_tasks_backend/test_backend.py::test_a_cancelled_task_has_failed",
+        "django_tasks_backend/test_backend.py::test_a_stored_result_equals_the_enqueued_one",
+        "django_tasks_backend/test_backend.py::test_enqueueing_takes_one_statement",
+        "django_tasks_backend/test_backend.py::test_only_a_subclass_can_have_options_of_its_own",
+        "django_tasks_backend/test_backend.py::test_options_on_the_task_override_the_settings",
+        "django_tasks_backend/test_backend.py::test_overriding_the_setting",
+        "django_tasks_backend/test_backend.py::test_routes_override_the_declared_queue_but_not_using",
+        "django_tasks_backend/test_backend.py::test_the_admin_shows_arguments_by_name",
+        "django_tasks_backend/test_discovery.py::test_a_worker_and_its_children_run_only_the_discovered_tasks",
+        "django_tasks_backend/test_keep.py::test_only_failures_leave_rows_and_results",
+        "django_tasks_backend/test_running.py::test_a_duplicate_of_a_deleted_success_is_successful",
+        "django_tasks_backend/test_running.py::test_a_task_can_be_enqueued_as_a_job",
+        "django_tasks_backend/test_running.py::test_task_uses_the_default_retry_policy",
+    ],
+    "A query that stated no tenant could get that of an earlier transaction.": [
+        "tenant_context/test_database_setting.py::test_the_projects_queries_stay_as_they_are[atomic-default]",
+        "tenant_context/test_database_setting.py::test_the_projects_queries_stay_as_they_are[atomic-pool]",
+        "tenant_context/test_database_setting.py::test_the_projects_queries_stay_as_they_are[nullcontext-default]",
+        "tenant_context/test_database_setting.py::test_the_projects_queries_stay_as_they_are[nullcontext-pool]",
+    ],
+    "A job's log had the records of all loggers, without the project's masking.": [
+        "admin/test_log_hint.py::test_the_hint_is_shown_until_the_level_is_set[20-all-False]",
+        "worker/test_job_logs.py::test_each_failed_attempt_keeps_its_own_records_without_secrets",
+        "worker/test_job_logs.py::test_jobs_finish_while_logs_cannot_be_saved",
+        "worker/test_job_logs.py::test_the_setting_chooses_the_attempts[all-kept1]",
+        "worker/test_job_logs.py::test_the_setting_chooses_the_attempts[failed_or_long-kept0]",
+    ],
+    "A rollback left a task's lock behind, and a check only warned of it.": [
+        "celery_broker/test_checks.py::test_once_locks_need_a_chosen_timeout",
+        "celery_broker/test_checks.py::test_singleton_locks_need_an_expiry_and_their_own_url",
+    ],
+    "Only a task's page hid the values that its repr leaves out. They are now redacted everywhere.": [
+        "admin/test_celery_tasks.py::test_the_next_steps_are_shown_with_their_own_reprs",
+    ],
+    "A long transaction slowed down other sessions, unless a setting was changed. That setting is removed.": [
+        "enqueue_options/test_savepoints.py::test_a_refusal_stores_nothing_and_leaves_the_transaction_usable",
+        "enqueue_options/test_savepoints.py::test_the_setting_decides_whether_plain_calls_use_savepoints",
+    ],
+    "Sets and dicts with other keys than strings were refused, or lost as a result.": [
+        *(f"{INVALID_TEST}[{case}]" for case in ("a number as key", "None as key", "True as key", "set")),
+        "known_bugs/test_unique_keys.py::test_one_bad_item_in_a_keyed_bulk_enqueue_stores_no_job_and_no_key",
+        "operations/test_schedules.py::test_invalid_definition_is_rejected_and_nothing_is_stored[options3-InvalidSchedule-arguments]",
+        "operations/test_signals.py::test_a_payload_is_strict_json_of_limited_size[payload0-InvalidPayload]",
+        "worker/test_atomic.py::test_unserializable_result_does_not_roll_back_writes",
+        "worker/test_retries.py::test_unstorable_result_completes_job_and_raises_on_read",
+    ],
+    "Values were limited to 64 KiB by default.": [
+        "celery_broker/test_tasks.py::test_a_retry_survives_the_rollback_that_it_causes[large]",
+        "http_api/test_jobs_api.py::test_bad_requests_get_json_errors_and_enqueue_nothing",
+        "operations/test_signals.py::test_a_payload_is_strict_json_of_limited_size[payload1-PayloadTooLarge]",
+        "outbox/test_outbox_publish.py::test_encoding_stops_at_the_size_limit",
+    ],
+    "A step or a cursor that wasn't small, plain JSON failed its job, so the work was repeated.": [
+        "testing/test_context.py::test_steps_follow_the_rules_of_a_worker",
+        "worker/test_steps.py::test_unstorable_value_fails_only_its_job_and_error_names_path",
+    ],
+    "pgbroker.enqueue() had its own defaults, which null now leaves to the job type.": [
+        f"{BAD_INPUT_TEST}['tests.add', max_attempts => null-22023-max_attempts]",
+    ],
+    "pgbroker.enqueue() stored a job without its sequence key, and only warned of it.": [
+        "operations/test_sql_enqueue_rules.py::test_a_key_that_python_could_write_differently_is_skipped",
+    ],
+    "A call with another value of a sensitive argument was dropped as a repeat.": [
+        "sensitive_arguments/test_sensitive_jobs.py::test_idempotency_digest_is_independent_of_the_value",
+    ],
+    "A move took queues that the project doesn't name.": [
+        "celery_broker/test_moving.py::test_redis_queues_are_found_but_those_of_others_stay",
+    ],
 }

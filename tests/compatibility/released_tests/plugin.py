@@ -17,17 +17,13 @@ PRIVATE_FIXTURES = {"connect", "gateway", "harness", "job_rows", "make_harness",
 MAX_SKIPPED = 0.1
 
 
-def pytest_addoption(parser):
-    parser.addoption("--release")
-
-
 def pytest_sessionstart(session):
-    session.config.pluginmanager.register(Selection(session.config.rootpath, session.config.getoption("--release")))
+    session.config.pluginmanager.register(Selection(session.config.rootpath))
 
 
 class Selection:
-    def __init__(self, folder, release):
-        self.references, self.differences = References(folder, release), DIFFERENCES.get(release, {})
+    def __init__(self, folder):
+        self.references = References(folder)
         self.removed = {each for each in self.references.find_private(*self.references.uses) if not exists(each)}
         for path in sorted(self.removed):
             stand_in(path, mock.MagicMock(name=path))
@@ -54,7 +50,7 @@ class Selection:
             if removed := self.find_private(*fixtures.values()) & self.removed:
                 item.add_marker(pytest.mark.skip(f"A fixture needs the private name {min(removed)}."))
                 skipped += 1
-            for reason, tests in self.differences.items():
+            for reason, tests in DIFFERENCES.items():
                 if {item.nodeid, item.nodeid.partition("[")[0]} & {f"tests/{each}" for each in tests}:
                     item.add_marker(pytest.mark.xfail(reason=reason, strict=True))
         if skipped > MAX_SKIPPED * len(selected):

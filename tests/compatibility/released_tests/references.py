@@ -1,7 +1,10 @@
 """Find the package's private names that a test refers to, directly or through its helpers."""
 
 import ast
+from importlib import import_module
 from pathlib import Path
+
+from tests.compatibility.release import read_documented_names
 
 PACKAGE = "django_pgbroker"
 
@@ -13,10 +16,13 @@ PUBLIC_MODULES = ("", "admin", "models", "outbox", "signals", "testing")
 class References:
     """The references between the top-level names of a release's tests and tools, as dotted paths."""
 
-    def __init__(self, folder, release):
-        surface = (Path(__file__).parents[1] / "public_surface" / f"{release}.txt").read_text().splitlines()
-        subjects = [line.split()[1] for line in surface if line.startswith(("api ", "imports "))]
-        self.public = {shorten(each) for each in subjects} | {*PUBLIC_MODULES, "DeclaredJob"}
+    def __init__(self, folder):
+        documented = {subject for kind, subject in read_documented_names() if kind == "python"}
+        modules = [import_module(f"{PACKAGE}.{name}".rstrip(".")) for name in PUBLIC_MODULES]
+        exported = {
+            shorten(f"{each.__name__}.{name}") for each in modules for name in getattr(each, "__all__", vars(each))
+        }
+        self.public = {*documented, *exported, *PUBLIC_MODULES, "DeclaredJob"}
         self.folder, self.uses = folder, {}
         for file in (*folder.glob("tests/**/*.py"), *folder.glob("tools/*.py")):
             self.uses |= read_module(self.name_module(file), file.read_text())

@@ -112,13 +112,6 @@ def finish():
         work()
 
 
-def describe():
-    """Write the public surface to a file. Run ``populate`` first."""
-    from . import json_keys, surface  # They need at least 0.3.0.
-
-    Path("surface.txt").write_text("\n".join({*surface.describe(), *json_keys.describe()}))
-
-
 def enqueue_tagged():
     jobs.broken.using(max_attempts=2, tags=["kept"]).enqueue("tagged")
 
