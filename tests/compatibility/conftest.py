@@ -12,21 +12,13 @@ import psycopg
 import pytest
 from psycopg import sql
 
-from tests.compatibility.release import RELEASES, Shop, find_release
+from tests.compatibility.release import LAST_RELEASE, RELEASES, Shop, find_release
 from tests.fault_injection.harness import DrillHarness
 from tests.migrations.conftest import newest_params
 from tests.outbox.endpoint import serve
 from tests.worker_processes.processes import LONG_LEASE
 
 __all__ = ["newest_params"]
-
-
-def pytest_itemcollected(item):
-    """CI upgrades the data of older releases. Rolling back to them, or running beside them, is a drill."""
-    if item.path.name.startswith("test_upgrade_from_") and hasattr(item, "callspec"):
-        params = item.callspec.params
-        if params.get("direction") != "upgrade" and any(each in list(RELEASES)[:-1] for each in params.values()):
-            item.add_marker(pytest.mark.drill)
 
 
 @contextmanager
@@ -78,9 +70,15 @@ def releases():
     return {name: find_release(commit) for name, commit in RELEASES.items()}
 
 
-@pytest.fixture(params=RELEASES)
-def release(request, releases):
-    return releases[request.param]
+@pytest.fixture
+def version():
+    """Parametrize this for earlier releases."""
+    return LAST_RELEASE
+
+
+@pytest.fixture
+def release(version, releases):
+    return releases[version]
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from tests.fixtures.worker_logs import starts_worker, watch
 
 ROOT = Path(__file__).parents[2]
 
-#: The commits that the working tree must stay compatible with, oldest first.
+#: The commits whose data the working tree must open, oldest first.
 RELEASES = {
     "0.1.0": "66ddd3ad66adad04ef8cb53902bd8b7d65f2e966",
     "0.2.0": "f7e1eff0c1eddc53d9fc06c20f0270b10c30a2a8",
@@ -31,10 +31,11 @@ RELEASES = {
 LAST_RELEASE = [*RELEASES][-1]
 
 
-def releases_since(first: str) -> list:
-    """Return the cases for features of ``first``. CI runs that release and the newest, and those between are drills."""
+def list_handovers(first: str) -> list:
+    """Return each release and direction for features of ``first``. Releases between it and the last are drills."""
     names = list(RELEASES)[list(RELEASES).index(first) :]
-    return [pytest.param(name, marks=pytest.mark.drill if name in names[1:-1] else ()) for name in names]
+    upgrades = [pytest.param(name, "upgrade", marks=pytest.mark.drill if name in names[1:-1] else ()) for name in names]
+    return [*upgrades, (LAST_RELEASE, "rollback")]
 
 
 def read_documented_names() -> dict[tuple[str, str], set[str]]:

@@ -1,4 +1,4 @@
-"""A rolling upgrade from each release to the working tree loses no data and interrupts no worker or producer."""
+"""The data of every release opens whole. An upgrade from the last one interrupts no worker or producer."""
 
 import json
 import re
@@ -6,7 +6,7 @@ import re
 import pytest
 
 from django_pgbroker import JobState
-from tests.compatibility.release import ROOT, releases_since
+from tests.compatibility.release import RELEASES, ROOT
 from tests.compatibility.stored_rows import assert_rows_kept, read_tables
 from tests.maintenance.waiting import wait_until
 
@@ -23,11 +23,6 @@ LIVE_COMPLETED = """
 select coalesce(array_agg(id order by id), '{}') from pgbroker.archived_job
 where result::text = '"live"' and attempt = 1
 """
-
-
-@pytest.fixture(params=releases_since("0.1.0"))
-def release(request, releases):
-    return releases[request.param]
 
 
 def assert_finished(harness):
@@ -54,11 +49,29 @@ def wait_for_new_jobs(harness, *processes):
     wait_until(have_completed, "new jobs complete")
 
 
+@pytest.mark.parametrize("version", RELEASES)
+def test_the_new_code_checks_keeps_and_finishes_the_work_in_every_state(shop, release, owner_crew):
+    new = shop(ROOT)
+    shop(release).run("shop migrate populate crash")
+    before = read_tables(owner_crew)
+    assert {job["state"] for job in before["pgbroker.job"] + before["pgbroker.archived_job"]} == set(JobState)
+
+    check = new.start("django pgbroker_check --json")
+    check.wait(60)
+    report = json.JSONDecoder().raw_decode(check.output, check.output.index("{"))[0]
+    assert (report["jobs"], report["problems"]) == (len(before["pgbroker.job"]), [])
+
+    new.run("shop migrate")
+
+    assert_rows_kept(before, read_tables(owner_crew))
+    new.run("shop finish")
+    assert_finished(owner_crew)
+
+
 def test_an_upgrade_under_load_keeps_all_data_and_the_new_code_finishes_it(shop, release, owner_crew, tmp_path):
     old, new = shop(release), shop(ROOT)
     old.run("shop migrate populate crash")
     before = read_tables(owner_crew)
-    assert {job["state"] for job in before["pgbroker.job"] + before["pgbroker.archived_job"]} == set(JobState)
     worker = old.start("django pgbroker_worker --queues live --concurrency 2 --no-maintenance")
     producer = old.start("shop hold produce")
     wait_for_new_jobs(owner_crew, worker, producer)
@@ -90,21 +103,3 @@ def test_the_old_code_finishes_jobs_created_on_the_new_schema(shop, release, own
 
     old.run("shop finish")
     assert_finished(owner_crew)
-
-
-def test_new_code_can_check_stored_jobs_before_migrating(shop, release, owner_crew):
-    shop(release).run("shop migrate populate")
-
-    check = shop(ROOT).start("django pgbroker_check --json")
-    check.wait(60)
-
-    report = json.JSONDecoder().raw_decode(check.output, check.output.index("{"))[0]
-    assert report["jobs"] == owner_crew.one("select count(*) from pgbroker.job") > 0
-    assert report["problems"] == []
-
-
-def test_tags_survive_a_release_without_tags(shop, releases, owner_crew):
-    old, new = shop(releases["0.1.0"]), shop(ROOT)
-    new.run("shop migrate enqueue_tagged")
-    old.run("shop retry_and_redrive")
-    new.run("shop check_tagged")

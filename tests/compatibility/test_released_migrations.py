@@ -2,7 +2,9 @@
 
 import re
 
-from tests.compatibility.release import ROOT
+import pytest
+
+from tests.compatibility.release import RELEASES, ROOT
 
 #: Django refers to custom fields and expressions by import path, so these modules have to stay.
 ALLOWED_IMPORTS = {
@@ -19,6 +21,7 @@ def test_migrations_import_no_application_code():
     assert set(imported) == ALLOWED_IMPORTS
 
 
+@pytest.mark.parametrize("version", RELEASES)
 def test_released_migration_sql_is_unchanged(release):
     scripts = sorted(release.glob("django_pgbroker/migrations/sql/*.sql"))
     assert scripts

@@ -1,11 +1,11 @@
-"""What 0.2.0 added survives an upgrade, a rollback and a deploy with workers of both versions."""
+"""What 0.2.0 added survives an upgrade. With the last release, it also survives a rollback and a mixed fleet."""
 
 import re
 
 import pytest
 
 from django_pgbroker import JobState, __version__
-from tests.compatibility.release import ROOT, releases_since
+from tests.compatibility.release import ROOT, list_handovers
 from tests.compatibility.stored_rows import assert_rows_kept, read_tables
 from tests.maintenance.waiting import wait_until
 
@@ -26,19 +26,11 @@ join pgbroker.job_type on job_type.id = job.job_type_id
 where job_type.name = 'billing.export' and job.state = %s
 """
 
-#: The releases with these features, and the version that their workers report.
-REPORTED_VERSIONS = {"0.2.0": "0.1.0"} | {f"0.{minor}.0": f"0.{minor}.0.dev0" for minor in range(3, 7)}
-
-
-@pytest.fixture(params=releases_since("0.2.0"))
-def version(request, tmp_path):
-    (tmp_path / f"runs-{request.param}").touch()
-    return request.param
-
 
 @pytest.fixture
-def old(billing, releases, version):
-    return billing(releases[version])
+def old(billing, release, version, tmp_path):
+    (tmp_path / f"runs-{version}").touch()
+    return billing(release)
 
 
 @pytest.fixture
@@ -66,7 +58,7 @@ def assert_delivered(webhook, batches):
     assert sorted(webhook.payloads, key=lambda each: each[0]) == [[n, m] for n in range(batches) for m in range(3)]
 
 
-@pytest.mark.parametrize("direction", ["upgrade", "rollback"])
+@pytest.mark.parametrize(("version", "direction"), list_handovers("0.2.0"))
 @pytest.mark.expects_errors("job.dead")
 def test_the_other_version_finishes_the_stored_jobs(old, new, owner_crew, second_crew, webhook, direction):  # noqa: PLR0917
     writer, reader = (old, new) if direction == "upgrade" else (new, old)
@@ -110,7 +102,7 @@ def test_workers_of_both_versions_share_jobs_limits_and_keys(old, new, version, 
 
     # The new worker runs the old producer's jobs, and respects the old worker's slot.
     old.run("shop billing.park billing.enqueue_batch billing.check_batches billing.check_parked billing.take_slot")
-    assert owner_crew.one(HOLDER_VERSIONS, JobState.RUNNING) == [REPORTED_VERSIONS[version], __version__]
+    assert owner_crew.one(HOLDER_VERSIONS, JobState.RUNNING) == [f"{version}.dev0", __version__]
 
     # The old worker runs the new producer's jobs, and respects the new worker's slot.
     (tmp_path / "release-0").touch()

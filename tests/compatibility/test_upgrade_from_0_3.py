@@ -1,11 +1,11 @@
-"""What 0.3.0 added survives an upgrade, a rollback and a deploy with workers of both versions."""
+"""What 0.3.0 added survives an upgrade. With the last release, it also survives a rollback and a mixed fleet."""
 
 import re
 
 import pytest
 
 from django_pgbroker import JobState
-from tests.compatibility.release import ROOT, releases_since
+from tests.compatibility.release import ROOT, list_handovers
 from tests.compatibility.stored_rows import assert_rows_kept, read_tables
 from tests.compatibility.test_upgrade_from_0_2 import stop
 from tests.maintenance.waiting import wait_until
@@ -15,12 +15,6 @@ pytestmark = pytest.mark.slow
 NEW_TABLES = ("job_log", "alert", "alert_channel", "revocation", "enqueue_quota")
 
 UNFINISHED = "select count(*) from pgbroker.job"
-
-
-@pytest.fixture(params=releases_since("0.3.0"))
-def release(request, releases):
-    """The releases with these features."""
-    return releases[request.param]
 
 
 def start_worker(project, queues):
@@ -39,7 +33,7 @@ def read_finished(folder):
     return (folder / "finished").read_text().splitlines()
 
 
-@pytest.mark.parametrize("direction", ["upgrade", "rollback"])
+@pytest.mark.parametrize(("version", "direction"), list_handovers("0.3.0"))
 @pytest.mark.expects_errors("job.dead", "KeyError", "ValueError")
 def test_the_other_version_finishes_the_stored_tasks(mailroom, release, owner_crew, tmp_path, direction):
     old, new = mailroom(release), mailroom(ROOT)

@@ -1,11 +1,11 @@
-"""What 0.4.0 added survives an upgrade, a rollback and a deploy with workers of both versions."""
+"""What 0.4.0 added survives an upgrade. With the last release, it also survives a rollback and a mixed fleet."""
 
 from dataclasses import replace
 
 import pytest
 
 from tests.celery_broker.test_brokers import redis
-from tests.compatibility.release import ROOT, releases_since
+from tests.compatibility.release import ROOT, list_handovers
 from tests.compatibility.stored_rows import assert_rows_kept, read_tables
 from tests.compatibility.test_upgrade_from_0_2 import stop
 from tests.compatibility.test_upgrade_from_0_3 import UNFINISHED, read_finished
@@ -20,11 +20,11 @@ HAS_TYPE_INDEX = "select indisvalid from pg_index where indexrelid = 'pgbroker.a
 CELERY_VERSIONS = "select count(distinct version) from pgbroker.worker where is_celery"
 
 
-@pytest.fixture(params=releases_since("0.4.0"))
-def versions(request, shop, releases, redis):
+@pytest.fixture
+def versions(shop, release, redis):
     """The project in ``depot/`` on a release with these features, and on the working tree."""
     environment = shop.keywords["environment"] | {"DJANGO_SETTINGS_MODULE": "depot.settings", "DEPOT_REDIS": redis.url}
-    return [shop(package, environment=environment) for package in (releases[request.param], ROOT)]
+    return [shop(package, environment=environment) for package in (release, ROOT)]
 
 
 def start_celery(project, queue):
@@ -49,7 +49,7 @@ def wait_until_ready(*workers):
     return workers
 
 
-@pytest.mark.parametrize("direction", ["upgrade", "rollback"])
+@pytest.mark.parametrize(("version", "direction"), list_handovers("0.4.0"))
 @pytest.mark.expects_errors("job.dead")
 def test_the_other_version_finishes_the_work_of_crashed_workers(versions, owner_crew, tmp_path, direction):
     old, new = versions

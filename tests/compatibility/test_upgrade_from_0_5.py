@@ -1,8 +1,8 @@
-"""What 0.5.0 added survives an upgrade, a rollback and a deploy with workers of both versions."""
+"""What 0.5.0 added survives an upgrade. With the last release, it also survives a rollback and a mixed fleet."""
 
 import pytest
 
-from tests.compatibility.release import ROOT, releases_since
+from tests.compatibility.release import ROOT, list_handovers
 from tests.compatibility.stored_rows import assert_rows_kept, read_tables
 from tests.compatibility.test_upgrade_from_0_2 import stop
 from tests.compatibility.test_upgrade_from_0_3 import read_finished
@@ -16,14 +16,14 @@ CELERY = "celery -A mailroom.celery worker -Q celery,default -c 1 -l INFO --with
 ELECTED = "select count(*) from pgbroker.worker where maintains_until is not null and cardinality(wake_groups) > 0"
 
 
-@pytest.fixture(params=releases_since("0.5.0"))
-def versions(request, shop, releases):
+@pytest.fixture
+def versions(shop, release):
     """The project in ``courier/`` on a release with these features, and on the working tree."""
     environment = shop.keywords["environment"] | {"DJANGO_SETTINGS_MODULE": "courier.settings"}
-    return [shop(package, environment=environment) for package in (releases[request.param], ROOT)]
+    return [shop(package, environment=environment) for package in (release, ROOT)]
 
 
-@pytest.mark.parametrize("direction", ["upgrade", "rollback"])
+@pytest.mark.parametrize(("version", "direction"), list_handovers("0.5.0"))
 @pytest.mark.expects_errors("job.dead")
 def test_the_other_version_keeps_queue_names_priorities_limits_and_retries(versions, owner_crew, tmp_path, direction):
     old, new = versions

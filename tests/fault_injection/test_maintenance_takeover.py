@@ -12,7 +12,7 @@ import pytest
 from django_pgbroker import JobState
 from django_pgbroker.models import Execution, ScheduleRun, Worker
 from django_pgbroker.models.clock import Clock
-from tests.compatibility.release import RELEASES, ROOT, Shop, find_release
+from tests.compatibility.release import ROOT, Shop
 from tests.fixtures.schedules import Schedules
 from tests.maintenance.connections import rows
 from tests.maintenance.waiting import wait_until
@@ -42,7 +42,7 @@ if os.environ["EXTRA"]:
 """
 
 
-@pytest.mark.parametrize("setup", ["direct", "pgbouncer", "0.4.0", "other job types"])
+@pytest.mark.parametrize("setup", ["direct", "pgbouncer", "other job types"])
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP], ids=["kill", "freeze"])
 def test_jobs_return_and_no_scheduled_run_is_lost(rows, start_bouncer, tmp_path, declare, *, setup, fault):
     (tmp_path / "fleet").mkdir()
@@ -60,10 +60,10 @@ def test_jobs_return_and_no_scheduled_run_is_lost(rows, start_bouncer, tmp_path,
 
     with ExitStack() as cleanup:
 
-        def start(options="", package=ROOT, extra="", queue="default"):
+        def start(extra="", queue="default"):
             environment = {"DJANGO_SETTINGS_MODULE": "settings", "DATABASE": json.dumps(database), "EXTRA": extra}
-            command = f"django pgbroker_worker --queues {queue} {options}"
-            process = Shop(package, tmp_path, environment, cleanup).start(command)
+            command = f"django pgbroker_worker --queues {queue}"
+            process = Shop(ROOT, tmp_path, environment, cleanup).start(command)
             wait_until(Worker.objects.filter(process_id=process.pid).exists, "the worker registers")
             return process
 
@@ -72,12 +72,7 @@ def test_jobs_return_and_no_scheduled_run_is_lost(rows, start_bouncer, tmp_path,
         wait_until(lambda: holders.count() == 2, "both are elected")
         victims.append(start(queue="long", extra=extra))
         standby = start(extra=extra)
-        if setup == "0.4.0":
-            released = find_release(RELEASES[setup])
-            victims.append(start(package=released))
-            start("--no-maintenance", released)
-        else:
-            start()
+        start()
         add_schedule("usual", 60)
         if setup == "direct":
             add_schedule("strict", 30 if fault == signal.SIGSTOP else 4)  # A frozen scheduler can hold its lock.

@@ -3,7 +3,7 @@ from functools import partial
 
 import pytest
 
-from tests.compatibility.conftest import release, releases  # noqa: F401
+from tests.compatibility.conftest import release, releases, version  # noqa: F401
 from tests.fixtures.server import embedded_binaries
 from tests.operations_guides.deployment import Deployment
 

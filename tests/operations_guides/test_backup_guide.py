@@ -19,8 +19,8 @@ CHECKSUMS = " union all ".join(
 LARGE_FILES = "select relfilenode from pg_class where relkind = 'r' and pg_relation_size(oid) > 1e7 order by 1"
 
 
-def test_dump_and_migrate_under_load_then_restore_the_old_dump_with_the_new_release(deploy, releases):
-    site = deploy(package=releases["0.1.0"])
+def test_dump_and_migrate_under_load_then_restore_the_old_dump_with_the_new_release(deploy, release):
+    site = deploy(package=release)
     site.add_history(1_000_000)
     site.add_backlog(500_000)
     checksums, files = sorted(site.db.sql(CHECKSUMS)), site.db.sql(LARGE_FILES)

@@ -110,20 +110,3 @@ def finish():
     while Job.objects.exists() or RunGroup.objects.exclude(state=broker.GroupState.COMPLETED).exists():
         broker.run_jobs_now(JobFilter(queue="default"), actor="ada")
         work()
-
-
-def enqueue_tagged():
-    jobs.broken.using(max_attempts=2, tags=["kept"]).enqueue("tagged")
-
-
-def retry_and_redrive():
-    work()
-    broker.run_jobs_now(JobFilter(queue="default"), actor="ada")
-    work()
-    Path("fixed").touch()
-    assert broker.redrive_jobs(JobFilter(queue="default"), actor="ada").changed == 1
-    work()
-
-
-def check_tagged():
-    assert [job.status() for job in broker.jobs_for("kept")] == [JobState.COMPLETED]
