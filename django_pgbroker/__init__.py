@@ -54,7 +54,6 @@ from django_pgbroker.domain.errors import (
     UnknownJobType,
     UnknownLimit,
     UnknownQueue,
-    VerbRefused,
     WaitTimeout,
     WorkerNotFound,
     WrongTenant,
@@ -72,7 +71,7 @@ from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.lazy import lazy_exports
 
 if TYPE_CHECKING:
-    from django_pgbroker.domain.action_report import ActionReport, Refusal, RefusalKind, VerbReport
+    from django_pgbroker.domain.action_report import ActionReport, Refusal, RefusalKind
     from django_pgbroker.domain.failures.error_filter import ErrorFilter
     from django_pgbroker.domain.failures.retry_preview import DelayBounds, preview_delays
     from django_pgbroker.domain.records import JobFailure
@@ -148,7 +147,7 @@ if TYPE_CHECKING:
 
 #: The same names as above, by module.
 _LAZY = {
-    "django_pgbroker.domain.action_report": ["ActionReport", "Refusal", "RefusalKind", "VerbReport"],
+    "django_pgbroker.domain.action_report": ["ActionReport", "Refusal", "RefusalKind"],
     "django_pgbroker.domain.failures.error_filter": ["ErrorFilter"],
     "django_pgbroker.domain.failures.retry_preview": ["DelayBounds", "preview_delays"],
     "django_pgbroker.domain.records": ["JobFailure"],
@@ -322,8 +321,6 @@ __all__ = [
     "UnknownJobType",
     "UnknownLimit",
     "UnknownQueue",
-    "VerbRefused",
-    "VerbReport",
     "WaitTimeout",
     "WorkerNotFound",
     "WrongTenant",

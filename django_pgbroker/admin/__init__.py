@@ -44,24 +44,6 @@ _CLASSES = {
     models.Worker: WorkerAdmin,
 }
 
-# The former names.
-ArchivedJobScreen = ArchivedJobAdmin
-AuditEntryScreen = AuditEntryAdmin
-BreakerScreen = BreakerAdmin
-DeadLetterScreen = DeadLetterAdmin
-ErrorGroupScreen = ErrorGroupAdmin
-ExecutionScreen = ExecutionAdmin
-JobScreen = JobAdmin
-JobTypeScreen = JobTypeAdmin
-LimitScreen = LimitAdmin
-QueueScreen = QueueAdmin
-RunGroupScreen = RunGroupAdmin
-ScheduleScreen = ScheduleAdmin
-ScheduleRunScreen = ScheduleRunAdmin
-SignalScreen = SignalAdmin
-TenantScreen = TenantAdmin
-WorkerScreen = WorkerAdmin
-
 
 def register_all(site: AdminSite) -> None:
     """Register every page on a custom admin site. Models that the site already has are left as they are."""
@@ -75,35 +57,21 @@ register_all(default_site)
 
 __all__ = [
     "ArchivedJobAdmin",
-    "ArchivedJobScreen",
     "AuditEntryAdmin",
-    "AuditEntryScreen",
     "BreakerAdmin",
-    "BreakerScreen",
     "DeadLetterAdmin",
-    "DeadLetterScreen",
     "ErrorGroupAdmin",
-    "ErrorGroupScreen",
     "ExecutionAdmin",
-    "ExecutionScreen",
     "JobAdmin",
-    "JobScreen",
     "JobTypeAdmin",
-    "JobTypeScreen",
     "LimitAdmin",
     "QueueAdmin",
-    "QueueScreen",
     "RunGroupAdmin",
-    "RunGroupScreen",
     "ScheduleAdmin",
     "ScheduleRunAdmin",
-    "ScheduleRunScreen",
-    "ScheduleScreen",
     "SignalAdmin",
-    "SignalScreen",
     "TenantAdmin",
     "WorkerAdmin",
-    "WorkerScreen",
     "jobs_link",
     "register_all",
 ]

@@ -91,7 +91,3 @@ class ActionReport:
             self.background_job_id or other.background_job_id,
             self.obstacle or other.obstacle,
         )
-
-
-VerbReport = ActionReport
-"""The former name of `ActionReport`."""

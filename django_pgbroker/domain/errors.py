@@ -291,18 +291,10 @@ class JobFinished(PgbrokerError):
     code = "job_finished"
 
 
-class VerbRefused(PgbrokerError):
-    """The action is not possible in the current state of the job, run group or schedule.
-
-    Import it as `ActionRefused`. Both names refer to the same class.
-    """
+class ActionRefused(PgbrokerError):
+    """The action is not possible in the current state of the job, run group or schedule."""
 
     code = "verb_refused"
-
-
-# The class keeps its original name, because error fingerprints include it.
-ActionRefused = VerbRefused
-"""The action is not possible in the current state of the job, run group or schedule. Tracebacks say `VerbRefused`."""
 
 
 class NotPermitted(PgbrokerError):

@@ -118,11 +118,6 @@ def test_every_state_has_a_translatable_label():
     assert labels <= _LABELS.keys()
 
 
-def test_every_screen_class_has_an_admin_alias():
-    for name in admin.__all__:
-        assert getattr(admin, name.replace("Screen", "Admin")) is getattr(admin, name)
-
-
 #: Strings that look like English but are keys, type names, HTTP headers or commands.
 NOT_PROSE = {
     "Depth", "Matches", "Dashboard", "manage.py pgbroker_worker --queues {}{}",

@@ -4,7 +4,6 @@ import pickle
 
 import pytest
 
-import django_pgbroker
 from django_pgbroker.domain import errors
 from django_pgbroker.domain.errors import PgbrokerError, show_value
 from tests.messages import mentions
@@ -55,9 +54,3 @@ def test_show_value_handles_failing_and_long_repr():
     assert show_value(Rude()) == "a Rude"
     assert show_value(10**5000) == "a int"
     assert len(show_value("x" * 1000)) == 100
-
-
-@pytest.mark.parametrize(("alias", "name"), [("ActionRefused", "VerbRefused"), ("ActionReport", "VerbReport")])
-def test_action_names_are_public_aliases_of_the_original_classes(alias, name):
-    assert getattr(django_pgbroker, alias) is getattr(django_pgbroker, name)
-    assert {alias, name} <= set(django_pgbroker.__all__)

@@ -112,7 +112,7 @@ def change_jobs(
 
 
 def count_matching(
-    verb: Action,
+    action: Action,
     chosen: JobFilter,
     *,
     most: int = MAX_FOREGROUND_JOBS,
@@ -122,7 +122,7 @@ def count_matching(
     """Count the jobs that an action would change, in bounded time regardless of the table size.
 
     Args:
-        verb: An action on jobs.
+        action: An action on jobs.
         chosen: The filter.
         most: The count to stop at.
         rows: The maximum number of rows to scan.
@@ -133,8 +133,8 @@ def count_matching(
         BrokerDatabaseError: A database error occurred.
     """
     gateway = open_caller_gateway(alias_for_queue(chosen.queue, using))
-    with wrapping_errors(verb):
-        return _count(gateway, _narrow(verb, chosen), read_states(verb, chosen), most, rows)
+    with wrapping_errors(action):
+        return _count(gateway, _narrow(action, chosen), read_states(action, chosen), most, rows)
 
 
 def read_states(action: Action, job_filter: JobFilter) -> frozenset[JobState]:
