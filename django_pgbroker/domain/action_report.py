@@ -32,16 +32,12 @@ class Refusal:
     Attributes:
         job_id: The job's ID.
         kind: The reason, for use in code.
+        reason: The reason as a short description, for display.
     """
 
     job_id: int
     kind: RefusalKind
-    why: str
-
-    @property
-    def reason(self) -> str:
-        """The reason as a short description, for display. Also available as `why`."""
-        return self.why
+    reason: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +45,7 @@ class ActionReport:
     """The result of an action on jobs, such as `cancel_jobs()`.
 
     Attributes:
+        action: The action's name, such as `"job.cancel"`.
         changed: The number of jobs changed.
         requested: The number of running jobs that were asked to stop. Only set when cancelling.
         ids: The IDs of the first 1,000 changed jobs.
@@ -56,9 +53,10 @@ class ActionReport:
         refused: The number of selected jobs that were not changed.
         refusals: Details of the first 1,000 jobs that were not changed.
         background_job_id: The ID of the job that performs the action, if it runs in the background.
+        blocked_reason: Why the background job cannot start now, or an empty string if it can.
     """
 
-    verb: str
+    action: str
     changed: int = 0
     requested: int = 0
     ids: tuple[int, ...] = ()
@@ -66,22 +64,12 @@ class ActionReport:
     refused: int = 0
     refusals: tuple[Refusal, ...] = ()
     background_job_id: int | None = None
-    obstacle: str = ""
-
-    @property
-    def action(self) -> str:
-        """The action's name, such as `"job.cancel"`. Also available as `verb`."""
-        return self.verb
-
-    @property
-    def blocked_reason(self) -> str:
-        """Why the background job cannot start now, or an empty string if it can. Also available as `obstacle`."""
-        return self.obstacle
+    blocked_reason: str = ""
 
     def __add__(self, other: "ActionReport") -> "ActionReport":
         """Combine two reports."""
         return ActionReport(
-            self.verb,
+            self.action,
             self.changed + other.changed,
             self.requested + other.requested,
             (self.ids + other.ids)[:MAX_NAMED],
@@ -89,5 +77,5 @@ class ActionReport:
             self.refused + other.refused,
             (self.refusals + other.refusals)[:MAX_NAMED],
             self.background_job_id or other.background_job_id,
-            self.obstacle or other.obstacle,
+            self.blocked_reason or other.blocked_reason,
         )

@@ -45,7 +45,8 @@ class RunGroup(models.Model):
     cancelled_count = models.BigIntegerField(default=0)
     expired_count = models.BigIntegerField(default=0)
     ended_at = UTCDateTimeField(null=True, blank=True)
-    culprit_id = models.BigIntegerField(null=True, blank=True)
+    #: The ID of the first job that failed, if known.
+    root_cause_id = models.BigIntegerField(null=True, blank=True, db_column="culprit_id")
     reason = models.TextField(null=True, blank=True)
 
     objects = BrokerManager()
@@ -60,11 +61,6 @@ class RunGroup(models.Model):
 
     def __str__(self) -> str:
         return self.name
-
-    @property
-    def root_cause_id(self) -> int | None:
-        """The ID of the first job that failed, if known. In queries, use the field ``culprit_id``."""
-        return self.culprit_id
 
 
 class RunGroupDelta(models.Model):

@@ -80,7 +80,7 @@ def _fields(detail: GroupDetail) -> list[Field]:
         (_("Unfinished"), joined(" ", [counts, bound])),
         (_("Tenant"), group.tenant.name),
         (_("Parent group"), named_link("rungroup", group.parent)),
-        *optional((_("Root cause"), job_link(overview.counts.culprit_id)), (_("Reason"), group.reason)),
+        *optional((_("Root cause"), job_link(overview.counts.root_cause_id)), (_("Reason"), group.reason)),
     ]
 
 
@@ -121,7 +121,7 @@ def _nested(groups: Sequence[GroupOverview]) -> Section:
             each.sentence,
             each.group.created_at,
             joined(", ", _flags(each)),
-            job_link(each.counts.culprit_id),
+            job_link(each.counts.root_cause_id),
         )
         for each in groups
     ]

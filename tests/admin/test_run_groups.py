@@ -51,7 +51,7 @@ def ids_on(browser: Client, address: str) -> list[int]:
 def test_list_progress_includes_unaggregated_deltas(operator: Client, group):
     RunGroupDelta.objects.create(run_group=group, completed=1)
     late = timezone.now() - timedelta(minutes=1)
-    factories.RunGroupFactory(name="hourly", unsealed=True, seal_by=late, culprit_id=4711)
+    factories.RunGroupFactory(name="hourly", unsealed=True, seal_by=late, root_cause_id=4711)
 
     text = page_text(read(operator, list_url("rungroup")))
 

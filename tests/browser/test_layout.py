@@ -33,8 +33,8 @@ def make_jobs() -> None:
     factories.ErrorGroupFactory(message=message, dead_count=1_234, muted_at=factories.timezone.now(), note="known")
     factories.RunGroupFactory(
         name="monthly reports of all subsidiaries 2026-11-30T07:00", member_count=12_345, completed_count=9_876,
-        failed_count=1_234, completion_policy=CompletionPolicy.SHARE, threshold=0.875, culprit_id=4_711, unsealed=True,
-        seal_by=factories.timezone.now(),
+        failed_count=1_234, completion_policy=CompletionPolicy.SHARE, threshold=0.875, root_cause_id=4_711,
+        unsealed=True, seal_by=factories.timezone.now(),
     )  # fmt: skip
     options = {"job": kind.name, "cron": "30 2 1,15,L * *", "tz": "America/New_York"}
     schedule = factories.ScheduleFactory(

@@ -36,7 +36,7 @@ def test_preview_returns_delay_bounds_for_each_attempt(policy, bounds):
 def test_every_wait_lies_within_its_preview(attempts, random):
     policy = Decorrelated(2, 100)
     last = preview_delays(policy, attempts)[-1]
-    assert last.least_seconds <= policy.delay_seconds(attempts, random.random) <= last.most_seconds
+    assert last.min_seconds <= policy.delay_seconds(attempts, random.random) <= last.max_seconds
 
 
 @pytest.mark.parametrize("attempts", [0, -1, 1001, 1.5, True, None])

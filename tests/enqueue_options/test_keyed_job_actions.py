@@ -39,7 +39,7 @@ def test_a_redrive_takes_a_free_key_and_skips_a_job_whose_key_is_held(make, gate
     report = action([1, 2, 3], actor="ada")
 
     assert report.ids == (3,)
-    assert [(each.job_id, int(each.why.split()[-1])) for each in report.refusals] == [(1, holder.id), (2, 3)]
+    assert [(each.job_id, int(each.reason.split()[-1])) for each in report.refusals] == [(1, holder.id), (2, 3)]
     assert (sync.enqueue(k=1), sync.enqueue(k=2).id) == (holder, 3)
 
 

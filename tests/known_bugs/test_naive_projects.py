@@ -56,7 +56,7 @@ def test_schedules_run_and_support_every_action(naive, schedules):
     assert disable_schedule("naive", actor="ada")
     assert enable_schedule("naive", actor="ada")
     run_schedule_now("naive", actor="ada")
-    assert backfill_schedule("naive", NOON - HOUR, NOON, actor="ada").made == (NOON - HOUR / 4,)
+    assert backfill_schedule("naive", NOON - HOUR, NOON, actor="ada").created == (NOON - HOUR / 4,)
     assert Schedule.objects.get().next_run_at == NOON + 3 * HOUR / 4
 
 
@@ -115,7 +115,7 @@ def test_schedules_and_commands_accept_naive_times(naive, schedules, capsys):
     create_schedule("later", {**DEFINITION, "start": noon + HOUR, "end": (noon + 9 * HOUR).isoformat()}, actor="ada")
     assert Schedule.objects.get().next_run_at == NOON + 1.5 * HOUR
     create_schedule("naive", DEFINITION, actor="ada")
-    assert backfill_schedule("naive", noon - HOUR, noon, actor="ada").made == (NOON - HOUR / 2,)
+    assert backfill_schedule("naive", noon - HOUR, noon, actor="ada").created == (NOON - HOUR / 2,)
 
     for since, is_listed in [(noon - HOUR, True), (noon + HOUR, False)]:
         call_command("pgbroker_audit", "--json", "--since", since.isoformat())

@@ -52,7 +52,7 @@ def diamond(group):
 def test_list_shows_progress_and_supports_filters():
     factories.RunGroupFactory(
         name="hourly", unsealed=True, seal_by=timezone.now() - timedelta(minutes=1), failed_count=1, member_count=1,
-        culprit_id=7,
+        root_cause_id=7,
     )  # fmt: skip
 
     first, second = groups("list").rows
@@ -250,7 +250,7 @@ def test_control_characters_are_escaped(diamond, text):
     factories.JobNameFactory(job_id=job.pk, run_group=factories.RunGroupFactory(name="other"), name=text)
     wait_for(job, signal=text, failed_at=timezone.now(), reason=text)
     RunGroup.objects.filter(pk=diamond.pk).update(
-        name=text, created_by=text, reason=text, state=GroupState.FAILED, culprit_id=7
+        name=text, created_by=text, reason=text, state=GroupState.FAILED, root_cause_id=7
     )
     for terminal in (True, False):
         for arguments in (["list"], ["show", f"#{diamond.pk}"], ["graph", f"#{diamond.pk}"]):

@@ -54,7 +54,7 @@ def test_groups_are_listed_newest_first_including_unaggregated_deltas():
     assert (first.group.name, second.group.name) == ("new", "old")
     assert set(numbers_in(first.sentence)) == {3, 6, 1}
     assert set(numbers_in(second.sentence)) == {2, 5}
-    assert (first.counts.open, first.counts.culprit_id, round(first.counts.percent)) == (2, 9, 67)
+    assert (first.counts.open, first.counts.root_cause_id, round(first.counts.percent)) == (2, 9, 67)
 
 
 def test_each_completion_policy_has_a_distinct_description():

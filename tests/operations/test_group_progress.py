@@ -52,15 +52,6 @@ def test_a_group_is_finished_when_it_is_sealed_and_has_no_open_members():
 
 
 def test_counts_that_lag_are_not_finished():
-    progress = GroupProgress(members=1, completed=1, is_complete=False)
+    progress = GroupProgress(members=1, completed=1, is_exact=False)
     progress.is_sealed = True
     assert (progress.is_exact, progress.is_finished) == (False, False)
-
-
-def test_is_complete_keeps_its_meaning_and_its_place_in_the_tuple():
-    progress = group(add.s(1)).enqueue().progress()
-    with pytest.deprecated_call(match=mentioning("is_finished", "is_exact")):
-        assert progress.is_complete
-    assert progress == (1, 0, 0, 0, 0, None, True)
-    assert progress._asdict()["is_complete"] is True
-    assert not type(progress)(is_complete=False).is_exact

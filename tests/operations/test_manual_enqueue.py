@@ -115,7 +115,7 @@ def test_internal_jobs_cannot_be_enqueued_edited_or_cloned(clerk):
         lambda: clone_job(own.pk, arguments=arguments, actor=user),
         lambda: clone_job(own.pk, actor=user),
     ):
-        with pytest.raises(ActionRefused, match=mentioning(refusal.why)):
+        with pytest.raises(ActionRefused, match=mentioning(refusal.reason)):
             forge()
     assert JobPayload.objects.values().get() == before
     assert not AuditEntry.objects.exists()

@@ -238,11 +238,11 @@ def test_concurrent_manual_run_is_refused_with_skip_policy(in_background, schedu
 def test_concurrent_backfill_creates_no_duplicates(in_background, schedules, due):
     hour = (NOON - timedelta(hours=2), NOON - timedelta(hours=1))
     with transaction.atomic():
-        assert len(backfill_schedule("s", *hour, actor="ada").made) == 60
+        assert len(backfill_schedule("s", *hour, actor="ada").created) == 60
         second = in_background(lambda: backfill_schedule("s", *hour, actor="bob"))
         second.wait_until_blocked()
 
-    assert (second.result().made, second.result().there_already) == ((), 60)
+    assert (second.result().created, second.result().existing) == ((), 60)
     assert schedules.rows.one("select count(*) from pgbroker.job") == 60
 
 

@@ -215,9 +215,9 @@ def test_upcoming_list_is_soonest_first_and_omits_disabled_schedules(schedules):
 def test_preview_uses_database_clock_and_stores_nothing():
     preview = preview_schedule(HOURLY)
 
-    assert mentions(preview.words, "hour", "Europe/Berlin")
+    assert mentions(preview.description, "hour", "Europe/Berlin")
     assert [each.instant for each in preview.past] == [NOON - number * HOUR for number in range(9, -1, -1)]
-    assert [each.instant for each in preview.to_come] == [NOON + number * HOUR for number in range(1, 11)]
+    assert [each.instant for each in preview.upcoming] == [NOON + number * HOUR for number in range(1, 11)]
     assert not Schedule.objects.exists()
 
 
@@ -226,7 +226,7 @@ def test_preview_notes_daylight_saving_transitions():
 
     preview = preview_schedule(nightly, count=2, now=datetime(2026, 3, 7, 12, tzinfo=UTC))
 
-    jumped, following = preview.to_come
+    jumped, following = preview.upcoming
     assert (jumped.instant.hour, jumped.local.hour, jumped.local.minute) == (7, 3, 0)
     assert mentions(jumped.note, "02:30", "2026-03-08")
     assert following.note == ""
@@ -235,9 +235,9 @@ def test_preview_notes_daylight_saving_transitions():
 
 def test_preview_of_finite_schedule_shows_only_existing_occurrences():
     once = preview_schedule({"job": JOB, "at": NOON + HOUR, "tz": "UTC"})
-    assert (once.past, [each.instant for each in once.to_come]) == ([], [NOON + HOUR])
+    assert (once.past, [each.instant for each in once.upcoming]) == ([], [NOON + HOUR])
     ended = preview_schedule({**HOURLY, "start": NOON - 3 * HOUR, "end": NOON})
-    assert ([each.instant for each in ended.past], ended.to_come) == ([NOON - n * HOUR for n in (3, 2, 1)], [])
+    assert ([each.instant for each in ended.past], ended.upcoming) == ([NOON - n * HOUR for n in (3, 2, 1)], [])
 
 
 @pytest.mark.parametrize("options", [{"cron": "61 * * * *"}, {"tz": "Berlin"}, {"colour": "red"}, {"job": None}])
@@ -343,8 +343,8 @@ def test_declared_and_stored_schedules_have_the_same_preview(schedules):
     preview = preview_schedule(cron("30 2 * * *", tz="Europe/Berlin"), now=now)
 
     assert preview == preview_schedule("early", now=now) == preview_schedule(stored, now=now)
-    assert (len(preview.past), len(preview.to_come)) == (10, 10)
-    first = preview.to_come[0]
+    assert (len(preview.past), len(preview.upcoming)) == (10, 10)
+    first = preview.upcoming[0]
     assert (f"{first.local:%H:%M %Z}", f"{first.instant:%H:%M %Z}") == ("03:00 CEST", "01:00 UTC")
     assert mentions(first.note, "02:30")
 

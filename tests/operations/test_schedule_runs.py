@@ -173,12 +173,12 @@ def test_backfill_creates_missed_occurrences_and_keeps_outage_details(schedules,
 
     done = backfill_schedule("s", NOON + HOUR, NOON + 4 * HOUR, actor="olga")
 
-    assert (done.made, done.there_already) == (tuple(NOON + hours * HOUR for hours in (1, 2, 3)), 0)
+    assert (done.created, done.existing) == (tuple(NOON + hours * HOUR for hours in (1, 2, 3)), 0)
     runs = ScheduleRun.objects.order_by("scheduled_for")
     assert [(run.state, run.cause) for run in runs] == [(0, 3)] * 3
     assert all((run.job_id or run.run_group_id) for run in runs)
     assert runs[2].details == outage.details
-    assert backfill_schedule("s", NOON + HOUR, NOON + 4 * HOUR, actor="olga").there_already == 3
+    assert backfill_schedule("s", NOON + HOUR, NOON + 4 * HOUR, actor="olga").existing == 3
 
 
 def test_tick_does_not_recreate_skipped_occurrence(schedules):
@@ -210,7 +210,7 @@ def test_backfill_over_job_limit_is_rejected_with_suggested_range():
         assert mentions(message, 11, 200, "2,200", "2,000", 10, "2026-11-30 11:00:00")
     assert not Job.objects.exists()
     cut = backfill_schedule("s", NOON - 11 * HOUR, NOON - HOUR, actor="olga", dry_run=True)
-    assert len(cut.made) == 10
+    assert len(cut.created) == 10
 
 
 def test_existing_occurrences_do_not_count_against_backfill_limit(monkeypatch):
@@ -218,7 +218,7 @@ def test_existing_occurrences_do_not_count_against_backfill_limit(monkeypatch):
     create_schedule("s", HOURLY, actor="olga")
     backfill_schedule("s", NOON - 4 * HOUR, NOON - 2 * HOUR, actor="olga")
 
-    assert len(backfill_schedule("s", NOON - 4 * HOUR, NOON, actor="olga").made) == 2
+    assert len(backfill_schedule("s", NOON - 4 * HOUR, NOON, actor="olga").created) == 2
 
 
 def test_backfill_creates_no_future_occurrences_after_clock_is_set_back(schedules):
@@ -228,7 +228,7 @@ def test_backfill_creates_no_future_occurrences_after_clock_is_set_back(schedule
     schedules.set_clock(NOON + HOUR)
 
     done = backfill_schedule("s", NOON, NOON + 5 * HOUR, actor="olga")
-    assert done.instants == (NOON, NOON + HOUR)
+    assert done.times == (NOON, NOON + HOUR)
     with pytest.raises(InvalidOption, match=mentioning("first", "15:00:00")):
         backfill_schedule("s", NOON + 3 * HOUR, NOON + 5 * HOUR, actor="olga")
 

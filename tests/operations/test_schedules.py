@@ -274,15 +274,15 @@ def test_backfill_creates_each_missing_occurrence_once(schedules):
     again = backfill_schedule("s", first, last, actor="olga")
 
     assert tried == done
-    assert done.instants == tuple(first + number * HOUR / 2 for number in range(5))
-    assert (done.made, done.there_already) == (done.instants[:-1], 1)
-    assert set(ScheduleRun.objects.values_list("scheduled_for", flat=True)) == set(done.instants)
+    assert done.times == tuple(first + number * HOUR / 2 for number in range(5))
+    assert (done.created, done.existing) == (done.times[:-1], 1)
+    assert set(ScheduleRun.objects.values_list("scheduled_for", flat=True)) == set(done.times)
     causes = [headers["pgbroker.schedule"]["cause"] for headers in JobPayload.objects.values_list("headers", flat=True)]
     assert sorted(causes) == ["backfill"] * 4 + ["due"]
-    assert (again.made, again.there_already) == ((), len(done.instants))
+    assert (again.created, again.existing) == ((), len(done.times))
     assert audited().count("schedule.backfill") == 1
     entry = AuditEntry.objects.get(action="schedule.backfill")
-    assert (entry.count, entry.after["made"]) == (len(done.made), len(done.made))
+    assert (entry.count, entry.after["made"]) == (len(done.created), len(done.created))
 
 
 @pytest.mark.parametrize(
@@ -308,7 +308,7 @@ def test_backfill_leaves_due_occurrences_to_the_scheduler(schedules):
 
     done = backfill_schedule("s", NOON - HOUR, NOON + 3 * HOUR, actor="olga")
 
-    assert done.made == (NOON - HOUR, NOON)
+    assert done.created == (NOON - HOUR, NOON)
     assert schedules.tick_until_done() >= 1
     assert Schedule.objects.get().conflict_count == 0
 
@@ -318,7 +318,7 @@ def test_backfill_creates_run_groups_and_ignores_overlap():
 
     done = backfill_schedule("s", NOON - 3 * HOUR, NOON, actor="olga")
 
-    assert len(done.made) == RunGroup.objects.count() == 3
+    assert len(done.created) == RunGroup.objects.count() == 3
     assert set(JobName.objects.filter(name="a").values_list("job_id", flat=True)) == set(
         Job.objects.filter(state=0).values_list("id", flat=True)
     )

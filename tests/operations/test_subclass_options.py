@@ -189,11 +189,11 @@ def test_actions_on_schedules(only_values_are_stored):
     now = datetime.now(UTC)
 
     assert Schedule.objects.get(name="wrapped").definition == Schedule.objects.get(name="plain").definition
-    assert len(api.preview_schedule("wrapped", count=3, tenant="acme").to_come) == 3
+    assert len(api.preview_schedule("wrapped", count=3, tenant="acme").upcoming) == 3
     assert api.run_schedule_now(schedule_id, **REQUESTER)
     assert api.backfill_schedule(
         "wrapped", now - timedelta(hours=3), now - timedelta(hours=1), limit=5, **REQUESTER
-    ).made
+    ).created
     assert api.edit_schedule("wrapped", {"job": "tests.forget", "every": 60}, **REQUESTER)
     assert api.disable_schedule("wrapped", **REQUESTER)
     assert api.enable_schedule("wrapped", **REQUESTER)

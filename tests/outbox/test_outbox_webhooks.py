@@ -81,7 +81,7 @@ def test_a_dead_letter_releases_its_key_and_can_be_redriven(endpoint):
 def test_retries_outlast_a_day(endpoint):
     job_type = registry.get(JOB_TYPE)
     delays = preview_delays(job_type.retry_policy, job_type.max_attempts)
-    assert sum((each.least_seconds + each.most_seconds) / 2 for each in delays) > 30 * 3600
+    assert sum((each.min_seconds + each.max_seconds) / 2 for each in delays) > 30 * 3600
 
 
 def test_retry_after(endpoint, broker_clock):

@@ -275,7 +275,7 @@ def test_redrive_of_job_with_failed_parent_is_refused_with_reason(gateway, flow)
 
     report = redrive(child)
 
-    assert (report.changed, report.refusals[0].why) == (0, Mentions(parent, "dead"))
+    assert (report.changed, report.refusals[0].reason) == (0, Mentions(parent, "dead"))
     assert flow.state(child) is JobState.CANCELLED
 
 

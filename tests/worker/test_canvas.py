@@ -269,13 +269,13 @@ def test_group_can_be_member_of_open_group(add, run_until_empty):
 def test_group_handle_returns_status_progress_and_results(add, fail, run_until_empty):
     handle = group(add.s(1), fail.s(), add.using(key="last").s(3)).enqueue()
     assert handle.status() is GroupState.OPEN
-    assert handle.progress().sentence == "0 of 3 completed"
+    assert handle.progress().summary == "0 of 3 completed"
     assert handle.results() == []
 
     run_until_empty()
 
     assert handle.status() is GroupState.FAILED
-    assert handle.progress().sentence == "2 of 3 completed, 1 dead"
+    assert handle.progress().summary == "2 of 3 completed, 1 dead"
     assert handle.results() == [1, 3]
     assert handle.results().by_name == {"last": 3}
 

@@ -179,19 +179,19 @@ def _backfill(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpRe
         else:
             if not is_dry:
                 return _report_backfill(model_admin, request, row, found)
-            context |= {"found": found, "words": _describe_backfill(found, form.zone), "count": len(found.made)}
+            context |= {"found": found, "words": _describe_backfill(found, form.zone), "count": len(found.created)}
     title = _("Backfill schedule %(name)s") % {"name": row.name}
     return render_page(model_admin, request, title, {**context, "preview": PREVIEW}, BACKFILL_TEMPLATE)
 
 
 def _report_backfill(model_admin: ActionAdmin, request: HttpRequest, row: Any, found: Backfill) -> HttpResponse:
-    if found.made:
+    if found.created:
         record_result(request, found)
         message = ngettext(
             "%(count)s occurrence of schedule %(name)s was created.",
             "%(count)s occurrences of schedule %(name)s were created.",
-            len(found.made),
-        ) % {"count": format_count(len(found.made)), "name": row.name}
+            len(found.created),
+        ) % {"count": format_count(len(found.created)), "name": row.name}
         model_admin.message_user(request, message, messages.SUCCESS)
     else:
         message = _("Schedule %(name)s has no occurrences to create in this range. Nothing was changed.") % {
@@ -202,27 +202,27 @@ def _report_backfill(model_admin: ActionAdmin, request: HttpRequest, row: Any, f
 
 
 def _describe_backfill(found: Backfill, zone: str) -> str:
-    if not found.instants:
+    if not found.times:
         return _("No occurrences were due in this range.")
-    if not found.made:
+    if not found.created:
         message = _("There are no occurrences to create.")
-    elif len(found.made) == 1:
-        message = _("1 occurrence will be created, for %(time)s.") % {"time": format_time(found.made[0], zone)}
+    elif len(found.created) == 1:
+        message = _("1 occurrence will be created, for %(time)s.") % {"time": format_time(found.created[0], zone)}
     else:
         message = ngettext(
             "%(count)s occurrence will be created, from %(first)s to %(last)s.",
             "%(count)s occurrences will be created, from %(first)s to %(last)s.",
-            len(found.made),
+            len(found.created),
         )
-        first, last = format_time(found.made[0], zone), format_time(found.made[-1], zone)
-        message %= {"count": format_count(len(found.made)), "first": first, "last": last}
-    if not found.there_already:
+        first, last = format_time(found.created[0], zone), format_time(found.created[-1], zone)
+        message %= {"count": format_count(len(found.created)), "first": first, "last": last}
+    if not found.existing:
         return message
     known = ngettext(
         "%(count)s occurrence in this range already exists and will not be changed.",
         "%(count)s occurrences in this range already exist and will not be changed.",
-        found.there_already,
-    ) % {"count": format_count(found.there_already)}
+        found.existing,
+    ) % {"count": format_count(found.existing)}
     return f"{message} {known}"
 
 

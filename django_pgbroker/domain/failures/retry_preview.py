@@ -21,21 +21,13 @@ class DelayBounds(NamedTuple):
 
     Attributes:
         attempt: The number of the failed attempt, starting at 1.
+        min_seconds: The minimum delay.
+        max_seconds: The maximum delay.
     """
 
     attempt: int
-    least_seconds: float
-    most_seconds: float
-
-    @property
-    def min_seconds(self) -> float:
-        """The minimum delay. Also available as `least_seconds`."""
-        return self.least_seconds
-
-    @property
-    def max_seconds(self) -> float:
-        """The maximum delay. Also available as `most_seconds`."""
-        return self.most_seconds
+    min_seconds: float
+    max_seconds: float
 
 
 def preview_delays(policy: object, attempts: int) -> list[DelayBounds]:

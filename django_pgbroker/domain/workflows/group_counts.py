@@ -1,6 +1,5 @@
 """The member counts of a run group, and descriptions of its progress and completion policy."""
 
-import warnings
 from math import ceil
 from typing import NamedTuple
 
@@ -16,7 +15,8 @@ class GroupCounts(NamedTuple):
         failed: The number of dead members.
         cancelled: The number of cancelled members.
         expired: The number of expired members.
-        is_complete: The deprecated name of `is_exact`.
+        root_cause_id: The ID of the first job that failed, if known.
+        is_exact: `False` if there are too many recent changes for the counts to include them all yet.
     """
 
     members: int = 0
@@ -24,18 +24,8 @@ class GroupCounts(NamedTuple):
     failed: int = 0
     cancelled: int = 0
     expired: int = 0
-    culprit_id: int | None = None
-    is_complete: bool = True
-
-    @property
-    def root_cause_id(self) -> int | None:
-        """The ID of the first job that failed, if known. Also available as `culprit_id`."""
-        return self.culprit_id
-
-    @property
-    def is_exact(self) -> bool:
-        """`False` if there are too many recent changes for the counts to include them all yet."""
-        return self[-1]
+    root_cause_id: int | None = None
+    is_exact: bool = True
 
     @property
     def finished(self) -> int:
@@ -59,16 +49,6 @@ class GroupCounts(NamedTuple):
         parts = [f"{count:,} {label}" for label, count in others if count]
         return ", ".join([f"{self.completed:,} of {self.members:,} completed", *parts])
 
-    @property
-    def ended(self) -> int:
-        """The former name of `finished`."""
-        return self.finished
-
-    @property
-    def sentence(self) -> str:
-        """The former name of `summary`."""
-        return self.summary
-
 
 class GroupProgress(GroupCounts):
     """The member counts of a run group and whether it has finished, as returned by `RunGroupHandle.progress()`."""
@@ -86,19 +66,8 @@ class GroupProgress(GroupCounts):
         """The percentage of finished members, from 0 to 100. An empty group is at 100 once it is sealed."""
         return 100.0 if self.is_finished else super().percent
 
-    @property
-    def is_complete(self) -> bool:
-        """The deprecated name of `is_exact`."""
-        warnings.warn(
-            "progress().is_complete is deprecated. Use is_finished to check whether all members have finished, or "
-            "is_exact to check whether the counts are up to date.",
-            DeprecationWarning,
-            stacklevel=2,
-        )
-        return self.is_exact
-
     def __repr__(self) -> str:
-        names = (*self._fields[:-1], "is_exact", "is_finished")
+        names = (*self._fields, "is_finished")
         return f"GroupProgress({', '.join(f'{name}={getattr(self, name)}' for name in names)})"
 
 

@@ -134,7 +134,7 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
             self.change_one(options, call)
             return
         counts = find_group(options.target, tenant=options.tenant, using=options.database).overview.counts
-        count = counts.open if options.action is actions.CANCEL_GROUP else counts.ended - counts.completed
+        count = counts.open if options.action is actions.CANCEL_GROUP else counts.finished - counts.completed
         self.change_many(options, call, Matches(count, counts.is_exact), self.describe_target(options))
 
     def _paint(self, state: str) -> str:

@@ -1,11 +1,12 @@
 """Format jobs and their dependencies as table rows, detail pages and JSON."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from shlex import quote
 from typing import Any
 
 from django.core.management.base import OutputWrapper
 
+from django_pgbroker.domain.failures.retry_preview import DelayBounds
 from django_pgbroker.domain.formatting import short_class_name
 from django_pgbroker.domain.limits.rules import LimitKind
 from django_pgbroker.domain.states import JobState, Outcome, ParkedReason
@@ -294,8 +295,8 @@ def _encode_retry(detail: JobDetail) -> dict[str, Any] | None:
         return None
     return {
         "policy": preview.policy,
-        "waits": [bounds._asdict() for bounds in preview.waits],
-        "waits_by_error": {name: [each._asdict() for each in waits] for name, waits in preview.waits_by_error.items()},
+        "waits": _encode_delays(preview.waits),
+        "waits_by_error": {name: _encode_delays(waits) for name, waits in preview.waits_by_error.items()},
     }
 
 
@@ -313,3 +314,7 @@ def _encode_execution(execution: Execution) -> dict[str, Any]:
         "error": execution.error_message,
         "traceback": execution.traceback,
     }
+
+
+def _encode_delays(delays: Iterable[DelayBounds]) -> list[dict[str, float]]:
+    return [{"attempt": attempt, "least_seconds": least, "most_seconds": most} for attempt, least, most in delays]

@@ -29,7 +29,7 @@ def group_row(overview: GroupOverview) -> tuple[str, ...]:
         overview.sentence,
         format_time(overview.group.created_at),
         ", ".join(overview.flags),
-        f"job {overview.counts.culprit_id}" if overview.counts.culprit_id else "",
+        f"job {overview.counts.root_cause_id}" if overview.counts.root_cause_id else "",
     )
 
 
@@ -54,7 +54,7 @@ def encode_group(overview: GroupOverview) -> dict[str, Any]:
         "is_unsealed": overview.is_unsealed,
         "is_overdue": overview.is_overdue,
         "parent": group.parent_id,
-        "culprit": counts.culprit_id,
+        "culprit": counts.root_cause_id,
         "reason": group.reason,
         "created_at": group.created_at,
         "created_by": group.created_by,
@@ -93,7 +93,7 @@ def _next_steps(detail: GroupDetail) -> list[str]:
     counts = detail.overview.counts
     if detail.overview.is_unsealed:
         steps.append(command.format("seal") + " --reason 'all jobs added'")
-    if counts.ended - counts.completed:
+    if counts.finished - counts.completed:
         steps.append(command.format("redrive") + " --reason 'fixed' --dry-run")
     if counts.open or detail.overview.is_unsealed:
         steps.append(command.format("cancel") + " --reason 'wrong data' --dry-run")

@@ -139,7 +139,7 @@ def encode_schedule_detail(detail: ScheduleDetail, history: Sequence[Any]) -> di
 def write_schedule_detail(out: OutputWrapper, detail: ScheduleDetail, history: Sequence[Any]) -> None:
     row = detail.overview.schedule
     if detail.preview and detail.overview.is_inactive:
-        detail = replace(detail, preview=replace(detail.preview, to_come=[]))
+        detail = replace(detail, preview=replace(detail.preview, upcoming=[]))
     identity = [
         ("schedule", f"{row.name} (#{row.pk})"),
         ("definition", json.dumps(_show_definition(row.definition), ensure_ascii=False, sort_keys=True)),

@@ -37,7 +37,7 @@ def run_in_background(
         job_id = enqueue_jobs([prepare_job(job_type, bound, options, gateway.alias, own_headers=headers)])[0].id
         with gateway.all_or_nothing(read_committed=True):
             move_to_front(gateway, job_id)
-    return ActionReport(action.name, background_job_id=job_id, obstacle=_describe_blocked_reason(gateway, queue))
+    return ActionReport(action.name, background_job_id=job_id, blocked_reason=_describe_blocked_reason(gateway, queue))
 
 
 def _choose_queue(gateway: CallerGateway, actor: Actor) -> str:

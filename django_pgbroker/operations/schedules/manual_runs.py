@@ -40,26 +40,17 @@ _MICROSECOND = timedelta(microseconds=1)
 
 
 class Backfill(NamedTuple):
-    """The result of `backfill_schedule()`."""
+    """The result of `backfill_schedule()`.
 
-    instants: tuple[datetime, ...]
-    made: tuple[datetime, ...]
-    there_already: int
+    Attributes:
+        times: The times of all occurrences in the range, oldest first.
+        created: The times of the occurrences that were created, or that a dry run would create.
+        existing: The number of occurrences that already existed.
+    """
 
-    @property
-    def times(self) -> tuple[datetime, ...]:
-        """The times of all occurrences in the range, oldest first. Also available as `instants`."""
-        return self.instants
-
-    @property
-    def created(self) -> tuple[datetime, ...]:
-        """The times of the occurrences that were created, or that a dry run would create. Also available as `made`."""
-        return self.made
-
-    @property
-    def existing(self) -> int:
-        """The number of occurrences that already existed. Also available as `there_already`."""
-        return self.there_already
+    times: tuple[datetime, ...]
+    created: tuple[datetime, ...]
+    existing: int
 
 
 def run_schedule_now(

@@ -28,24 +28,16 @@ class SchedulePreview:
     Each occurrence has `instant` (in UTC), `local` (in the schedule's time zone) and `note` (about any clock change).
 
     Attributes:
+        description: A description such as `"At 07:00 on Monday to Friday, in Europe/Berlin"`.
         policies: The schedule's policies as `(name, description)` pairs.
         past: The most recent occurrences, oldest first, whether or not they ran.
+        upcoming: The next occurrences.
     """
 
-    words: str
+    description: str
     policies: list[tuple[str, str]]
     past: list[Occurrence]
-    to_come: list[Occurrence]
-
-    @property
-    def description(self) -> str:
-        """A description such as `"At 07:00 on Monday to Friday, in Europe/Berlin"`. Also available as `words`."""
-        return self.words
-
-    @property
-    def upcoming(self) -> list[Occurrence]:
-        """The next occurrences. Also available as `to_come`."""
-        return self.to_come
+    upcoming: list[Occurrence]
 
 
 def preview_schedule(

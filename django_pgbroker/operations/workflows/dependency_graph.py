@@ -176,7 +176,7 @@ def make_node(
 
 
 def _count(counts: Mapping[int, GroupCounts], group_id: int) -> str:
-    return counts[group_id].sentence if group_id in counts and counts[group_id].members else ""
+    return counts[group_id].summary if group_id in counts and counts[group_id].members else ""
 
 
 def _describe_signal(dependents: Sequence[EdgeDetail]) -> str:

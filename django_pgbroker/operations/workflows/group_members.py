@@ -117,7 +117,7 @@ def _redrive_members(
 def estimate_members(change: JobChange, group_ids: Sequence[int]) -> tuple[int, bool]:
     """Return the number of members to change according to the groups' counters, and whether it is exact."""
     counts = count_group_members(change.gateway, group_ids, _MAX_DELTAS).values()
-    found = sum(each.open if change.action is CANCEL_GROUP else each.ended - each.completed for each in counts)
+    found = sum(each.open if change.action is CANCEL_GROUP else each.finished - each.completed for each in counts)
     return found, all(each.is_exact for each in counts)
 
 

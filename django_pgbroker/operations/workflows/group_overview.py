@@ -65,7 +65,7 @@ class GroupOverview:
     def sentence(self) -> str:
         """A summary such as ``3 of 5 completed, needs all``."""
         at_least = "" if self.counts.is_exact else "at least "
-        return f"{at_least}{self.counts.sentence}, {self.requirement}"
+        return f"{at_least}{self.counts.summary}, {self.requirement}"
 
     @property
     def is_unsealed(self) -> bool:

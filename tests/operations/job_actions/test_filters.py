@@ -161,7 +161,7 @@ def test_unknown_queue_error_suggests_closest_name():
 
 def test_background_action_reports_why_it_would_not_run(broker_database, rows):
     def ask():
-        return redrive_jobs(JobFilter(queue="default"), in_background=True, actor="ada").obstacle
+        return redrive_jobs(JobFilter(queue="default"), in_background=True, actor="ada").blocked_reason
 
     rows.queue("default")
     assert mentions(ask(), "worker", "default")

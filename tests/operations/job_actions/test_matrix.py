@@ -40,7 +40,7 @@ def test_action_changes_job_in_applicable_state_and_refuses_others(case, state):
         assert (report.changed, report.refused) == (0, 1)
         [refusal] = report.refusals
         assert refusal.kind is (RefusalKind.FINISHED if state.is_finished else RefusalKind.WRONG_STATE)
-        assert mentions(refusal.why, state.label)
+        assert mentions(refusal.reason, state.label)
         assert all_job_rows() == before
         assert not AuditEntry.objects.exists()
         return
