@@ -22,19 +22,6 @@ _MAX_MESSAGE_LENGTH = 4_000
 
 make_stand_in = lazy_function("django_pgbroker.domain.failures.stand_ins.make_stand_in")
 
-#: Events that were released under another name. ``record.event`` keeps that name, and the message ends with it.
-RELEASED_NAMES = {
-    "group.update_failed": "group.not_settled",
-    "lease.expired": "lease.lapsed",
-    "maintenance.ran": "maintenance.swept",
-    "notify.failed": "announcer.failed",
-    "outcome.not_stored": "verdict.not_stored",
-    "timeout_monitor.failed": "overseer.failed",
-    "worker.command_received": "worker.ordered",
-    "worker.commit_recovered": "turn.settled",
-    "workflow.repaired": "workflow.mended",
-}
-
 #: The correlation IDs of a job that reports an error, such as by email, and of a job that reports a failed report.
 _REPORT, _LAST_REPORT = "pgbroker.error-report", "pgbroker.error-report.last"
 
@@ -160,9 +147,7 @@ def emit(
         if about is not None:
             fields = about._asdict() | fields
         fields = {key: _clean(value) if isinstance(value, str) else value for key, value in fields.items()}
-        released = RELEASED_NAMES.get(event)
-        listed = fields | {"event": released} if released else fields
-        shown = " ".join(f"{key}={_clean(value)}" for key, value in listed.items())
+        shown = " ".join(f"{key}={_clean(value)}" for key, value in fields.items())
         sentence = _clean(message)
         logger.log(
             level,
@@ -171,7 +156,7 @@ def emit(
             sentence,
             f" ({shown})" if shown else "",
             exc_info=exc_info,
-            extra={"event": released or event, "sentence": sentence, "fields": fields},
+            extra={"event": event, "sentence": sentence, "fields": fields},
         )
 
 

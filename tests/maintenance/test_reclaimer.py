@@ -24,7 +24,7 @@ def test_only_jobs_with_expired_lease_are_reclaimed(gateway, rows, caplog):
         for report in tick_result.reports:
             report()
     (record,) = caplog.records
-    assert record.event == "lease.lapsed"
+    assert record.event == "lease.expired"
     assert record.fields["job"] == expired
 
 

@@ -144,7 +144,7 @@ def test_only_ticks_that_did_work_are_logged(rows, caplog):
     with caplog.at_level(logging.INFO, "django_pgbroker"):
         run_once(Expirer)
         run_once(Expirer)
-    assert events(caplog) == ["maintenance.swept"]
+    assert events(caplog) == ["maintenance.ran"]
     assert caplog.records[0].fields["moved"] == 1
 
 

@@ -92,7 +92,7 @@ def test_stalled_sealed_group_is_completed_and_logged(gateway, flow, caplog):
     with caplog.at_level(logging.WARNING):
         for report in result.reports:
             report()
-    assert "workflow.mended" in caplog.text
+    assert "workflow.repaired" in caplog.text
 
 
 def test_group_with_pending_deltas_is_not_reported(gateway, flow):

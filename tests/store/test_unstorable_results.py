@@ -68,7 +68,7 @@ def test_acknowledge_separately_drops_details_of_only_the_bad_result(session, jo
     assert [row["result"] for row in archived] == ["fine"] * 6
     assert (unstorable["result"], unstorable["error_message"]) == (None, None)
     assert unstorable["reason"]
-    assert [(record.event, record.fields["job"]) for record in caplog.records] == [("verdict.not_stored", claims[4].id)]
+    assert [(record.event, record.fields["job"]) for record in caplog.records] == [("outcome.not_stored", claims[4].id)]
     assert job_rows.rows.one("select sum(jobs) from pgbroker.stat_minute") == 7
 
 

@@ -79,7 +79,7 @@ def test_drain_command_finishes_running_jobs_and_claims_no_more(stuck, start, ga
         assert worker.join() == 0
     assert running.status() is JobState.COMPLETED
     assert left.status() is JobState.PENDING
-    assert "worker.ordered" in caplog.text
+    assert "worker.command_received" in caplog.text
     assert Worker.objects.get().stop_reason == "stopped"
 
 

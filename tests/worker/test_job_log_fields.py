@@ -88,7 +88,7 @@ def test_events_of_a_completed_job(declare, run_until_empty, caplog):
 
 @pytest.mark.parametrize(
     ("task", "column", "event"),
-    [(Reclaimer, "lease_expires_at", "lease.lapsed"), (OverdueJobMonitor, "started_at", "job.overdue")],
+    [(Reclaimer, "lease_expires_at", "lease.expired"), (OverdueJobMonitor, "started_at", "job.overdue")],
 )
 def test_events_of_a_reclaimed_job(declare, start, gate, rows, caplog, *, task, column, event):
     @declare(max_attempts=1)

@@ -88,7 +88,7 @@ def test_unstorable_result_is_dropped_without_affecting_rest_of_batch(session, n
     by_id = {handle.id: handle for handle in handles}
     assert [by_id[each.id].result() for each in (*claims[:2], *claims[3:])] == ["fine"] * 4
     assert mentions(Execution.objects.get(job_id=claims[2].id).reason, "22P02")
-    assert "verdict.not_stored" in caplog.text
+    assert "outcome.not_stored" in caplog.text
 
 
 def test_a_worker_completes_a_job_whose_result_the_database_rejects(declare, rows, run_until_empty):

@@ -140,8 +140,8 @@ def test_resize_above_maximum_is_capped_and_logged(blocking_jobs, start, caplog,
         blocking_jobs.wait_for(1)
         resize_worker(worker_id(), 400, actor="ada")
         wait_until(lambda: Worker.objects.get().concurrency == 3, "it runs what it can")
-    wait_until(lambda: "worker.ordered" in caplog.text, "the limit is logged")
-    [record] = [each for each in caplog.records if getattr(each, "event", "") == "worker.ordered"]
+    wait_until(lambda: "worker.command_received" in caplog.text, "the limit is logged")
+    [record] = [each for each in caplog.records if getattr(each, "event", "") == "worker.command_received"]
     assert (record.levelname, record.fields["concurrency"]) == ("WARNING", 3)
     assert mentions(record.getMessage(), 400)
     blocking_jobs.release(5)

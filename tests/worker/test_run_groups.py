@@ -102,7 +102,7 @@ def test_database_error_is_logged_and_connection_stays_usable(gateway, other_gat
         other_gateway.connection.execute("lock table pgbroker.run_group in access exclusive mode")
         with caplog.at_level(logging.WARNING):
             assert updater.update(gateway, is_idle=True) == frozenset()
-    assert "group.not_settled" in caplog.text
+    assert "group.update_failed" in caplog.text
     assert updater.seconds_left is None
     assert gateway.fetch_one("find_uncounted_groups", {"after": 0, "batch": 5})
 
