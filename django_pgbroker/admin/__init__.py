@@ -18,7 +18,6 @@ from django_pgbroker.admin.limit import LimitAdmin
 from django_pgbroker.admin.queue import QueueAdmin
 from django_pgbroker.admin.schedules.schedule import ScheduleAdmin
 from django_pgbroker.admin.schedules.schedule_run import ScheduleRunAdmin
-from django_pgbroker.admin.sites import let_projects_replace_tenant_admin
 from django_pgbroker.admin.tags import jobs_link
 from django_pgbroker.admin.tenant import TenantAdmin
 from django_pgbroker.admin.worker import WorkerAdmin
@@ -50,7 +49,6 @@ def register_all(site: AdminSite) -> None:
     for model, admin_class in _CLASSES.items():
         if not site.is_registered(model):
             site.register(model, admin_class)
-    let_projects_replace_tenant_admin(site)
 
 
 register_all(default_site)

@@ -1,8 +1,8 @@
-"""All changes to an ``AdminSite``: the dashboard, the menu, and replacing the page of ``Tenant``.
+"""All changes to an ``AdminSite``: the dashboard and the menu.
 
-Django has no hook for an app to order its menu entries, to provide the view of its index page, or to register a model
-unless the project does. So three methods are wrapped on each site that has our models, never on its class. Each calls
-the site's own method, and leaves other apps unchanged.
+Django has no hook for an app to order its menu entries, or to provide the view of its index page. So two methods are
+wrapped on each site that has our models, never on its class. Each calls the site's own method, and leaves other apps
+unchanged.
 """
 
 from functools import wraps
@@ -17,7 +17,6 @@ from django_pgbroker.admin.access import in_user_tenants, redirect_without_table
 from django_pgbroker.admin.databases import in_selected_database
 from django_pgbroker.admin.import_errors import tolerate_import_errors
 from django_pgbroker.admin.navigation import arrange_menu
-from django_pgbroker.models import Tenant
 
 _APP = "django_pgbroker"
 _extended: WeakSet[AdminSite] = WeakSet()
@@ -54,17 +53,3 @@ def extend_site(site: AdminSite) -> None:
         return response
 
     vars(site).update(get_app_list=get_app_list, app_index=app_index)
-
-
-def let_projects_replace_tenant_admin(site: AdminSite) -> None:
-    """Earlier releases had no page for ``Tenant``, so projects register their own without unregistering ours."""
-    register = site.register
-
-    @wraps(register)
-    def register_or_replace(model_or_iterable: Any, *args: Any, **kwargs: Any) -> None:
-        given = [model_or_iterable] if isinstance(model_or_iterable, type) else list(model_or_iterable)
-        if Tenant in given and site.is_registered(Tenant):
-            site.unregister(Tenant)
-        register(given, *args, **kwargs)
-
-    site.register = register_or_replace  # type: ignore[method-assign]

@@ -1,15 +1,12 @@
 """The tenants page: counts, limits, quotas and the button that sets limits."""
 
 import pytest
-from django.contrib import admin
-from django.contrib.admin.exceptions import AlreadyRegistered
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
-from django_pgbroker.admin import register_all
 from django_pgbroker.admin.job_list import finder
 from django_pgbroker.domain.limits.rules import LimitKind
-from django_pgbroker.models import AuditEntry, LegalHold, Limit, Queue, Tenant
+from django_pgbroker.models import AuditEntry, LegalHold, Limit
 from django_pgbroker.operations.queries import tenants
 from tests.admin.pages import detail_url, list_url
 from tests.admin.test_dashboard import href
@@ -113,16 +110,3 @@ def test_each_part_needs_its_permission(operator, staff_with, settings):
         assert [part in listing for part in ("?tenant=", "tenant:*")] == [is_shown] * 2
         assert "<i>acme" not in page + listing
     assert viewer.post(f"{list_url('tenant')}{acme.pk}/set/", {"confirmed": "1", "weight": 7}).status_code == 403
-
-
-@pytest.mark.parametrize("unregisters", [False, True])
-def test_a_project_can_still_register_its_own_tenant_admin(unregisters):
-    site = admin.AdminSite(name="own")
-    register_all(site)
-    if unregisters:
-        site.unregister(Tenant)
-    site.register(Tenant, list_display=["name"])
-
-    assert site.get_model_admin(Tenant).list_display == ["name"]
-    with pytest.raises(AlreadyRegistered):
-        site.register(Queue)
