@@ -7,7 +7,6 @@ from django.core.management import CommandError
 from django.core.serializers.base import DeserializedObject
 
 from django_pgbroker.domain.errors import PgbrokerError
-from django_pgbroker.management.fixture_ids import FixtureIds
 from django_pgbroker.management.overrides import APP_LABEL, find_overridden_command
 from django_pgbroker.operations.setup.fixtures import (
     CONFIGURATION_MODELS,
@@ -32,23 +31,6 @@ class Command(find_overridden_command("loaddata")):  # type: ignore[misc]
     def _loader(self) -> ConfigurationLoader:
         return ConfigurationLoader(self.using, self._warn)
 
-    @cached_property
-    def _ids(self) -> FixtureIds:
-        return FixtureIds()
-
-    def handle(self, *labels: str, **options: Any) -> Any:
-        """Warn at any verbosity, because a test's fixtures are loaded with none."""
-        with self._ids:
-            output = super().handle(*labels, **options)
-        if names := ", ".join(self._ids.list_names(options["database"])):
-            self.stderr.write(
-                "The fixture refers to permissions or content types by IDs that depend on the release of "
-                f"django_pgbroker that created the database. Here, {names}. Check them, and dump the fixture again "
-                "with --natural-foreign --exclude auth.permission --exclude contenttypes.",
-                self.style.WARNING,
-            )
-        return output
-
     def load_label(self, fixture_label: str) -> None:
         """Store this app's rows last, because they refer to each other in any order."""
         self._rows: list[Any] = []
@@ -63,7 +45,6 @@ class Command(find_overridden_command("loaddata")):  # type: ignore[misc]
         """Save an object, or keep it for later, and return whether it is loaded."""
         row, meta = obj.object, obj.object._meta
         if meta.app_label != APP_LABEL:
-            self._ids.add(obj)
             return super().save_obj(obj)
         if meta.app_config in self.excluded_apps or type(row) in self.excluded_models:
             return False
