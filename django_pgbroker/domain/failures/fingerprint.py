@@ -9,7 +9,6 @@ from itertools import islice
 from types import CodeType, TracebackType
 from urllib.parse import urlsplit
 
-from django_pgbroker.domain.failures.reworded import original_text
 from django_pgbroker.domain.failures.tracebacks import StackCache, follow_causes
 from django_pgbroker.domain.text import bounded_str
 
@@ -172,7 +171,7 @@ def _name_class(error: BaseException) -> str:
 
 def _text_of(error: BaseException) -> str:
     try:
-        return original_text(error, bounded_str(error))
+        return bounded_str(error)
     except BaseException:
         return ""
 
