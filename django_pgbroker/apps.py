@@ -58,12 +58,11 @@ class PgbrokerConfig(AppConfig):
 
         Django would use the order of the migrations in one case and the order of the imports in the other.
         """
-        from django_pgbroker.migrations._schema_change import add_permissions, rename_permissions  # noqa: PLC0415
+        from django_pgbroker.migrations._schema_change import add_permissions  # noqa: PLC0415
 
         if not any(app.label == self.label for app in apps.get_app_configs()):  # Only other apps have been migrated.
             return
         add_permissions(self.label, using, after_migrate=True)
-        rename_permissions(self.label, using)
 
     def ready(self) -> None:
         """Raise ``ConfigurationError`` if the settings are invalid, so that no process starts with them."""

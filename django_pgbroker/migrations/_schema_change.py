@@ -3,7 +3,7 @@
 import re
 from collections.abc import Sequence
 from contextlib import suppress
-from itertools import product, takewhile
+from itertools import takewhile
 from pathlib import Path
 
 from django.apps import apps
@@ -27,19 +27,6 @@ from django_pgbroker.tenancy import all_tenants
 
 _FOLDER = Path(__file__).parent / "sql"
 _REVERSE = ".reverse.sql"
-
-#: The names that migration 0022 replaced.
-_FORMER_VERBOSE_NAMES = (
-    "change of a circuit breaker",
-    "uncounted error",
-    "member of an error group",
-    "name of a job",
-    "progress of a job",
-    "step of a job",
-    "ending to be told",
-    "uncounted members of a run group",
-    "minute of statistics",
-)
 
 #: For each alias, whether the running ``migrate`` changes the models of an app that is listed before ours.
 _migrates_earlier_apps: dict[str, bool] = {}
@@ -234,20 +221,6 @@ def add_permissions(app_label: str, alias: str, *, after_migrate: bool = False) 
                 with connections[alias].schema_editor(atomic=False) as schema_editor:
                     schema_editor.execute(f"select pg_advisory_xact_lock({MIGRATE_LOCK})", params=None)
             create_permissions(apps.get_app_config(app_label), verbosity=0, interactive=False, using=alias)
-
-
-def rename_permissions(app_label: str, alias: str) -> None:
-    """Update permissions that still have the name of an earlier release. Django only creates the missing ones."""
-    with suppress(DatabaseError, LookupError), transaction.atomic(alias):
-        permission = apps.get_model("auth", "Permission")
-        if not router.allow_migrate_model(alias, permission):
-            return
-        rows = permission.objects.using(alias).filter(content_type__app_label=app_label)
-        former = product(("add", "change", "delete", "view"), _FORMER_VERBOSE_NAMES)
-        for row in rows.filter(name__in=[f"Can {action} {name}" for action, name in former]):
-            model = apps.get_model(app_label, row.content_type.model)
-            row.name = f"Can {row.name.split()[1]} {model._meta.verbose_name_raw}"
-            row.save(update_fields=["name"])
 
 
 def build_schema(schema_editor: BaseDatabaseSchemaEditor, last: int | None = None) -> None:
