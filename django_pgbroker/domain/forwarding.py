@@ -5,7 +5,6 @@ Everything else is in one header, whose format later releases must be able to re
 """
 
 import json
-import re
 from collections.abc import Callable
 from datetime import datetime, timedelta
 from typing import Any
@@ -93,7 +92,6 @@ def unwrap(
 
     given = JobSpec._field_defaults | envelope  # An older release doesn't write the options that were added since.
     options = {name: given[name] for name in _OPTIONS} | {name: read_time(*given[name]) for name in _TIME_OPTIONS}
-    origin = envelope if "parent_id" in envelope else _read_legacy_origin(given["created_by"])
     former = envelope.get("former_keys", {})
     keys = (JobKey(key, KeyRule(*rule), request, tuple(former.get(key, ()))) for key, rule, request in envelope["keys"])
     return NewJob(
@@ -104,15 +102,9 @@ def unwrap(
         keys=(delivery_key(envelope, tenant), *keys),
         ignores_quotas=envelope["ignores_quotas"],
         tags=tuple(envelope["tags"]),
-        parent_id=origin["parent_id"],
-        has_default_creator=origin["has_default_creator"],
+        parent_id=envelope.get("parent_id"),
+        has_default_creator=envelope.get("has_default_creator", False),
     )
-
-
-def _read_legacy_origin(created_by: str | None) -> dict[str, Any]:
-    """Up to 0.3.0, an envelope named the parent only in ``created_by``. Without it, a job's next run would be lost."""
-    found = re.fullmatch("job ([0-9]+)", created_by or "")
-    return {"parent_id": int(found[1]) if found else None, "has_default_creator": bool(found)}
 
 
 def with_result_id(job: NewJob, forwarding_id: int) -> NewJob:

@@ -8,11 +8,12 @@ from decimal import Decimal
 
 import pytest
 from cryptography.fernet import Fernet
-from django.db import connections, transaction
+from django.db import connection, connections, transaction
 
 import django_pgbroker as broker
 from django_pgbroker import CancelResult, JobHandle, JobState
 from django_pgbroker.backend import handler
+from django_pgbroker.migrations._schema_change import SchemaChange
 from django_pgbroker.models import ArchivedJob, Execution, Job, JobPayload, JobTag, Queue
 from django_pgbroker.operations.enqueue import forwarder
 from django_pgbroker.registry import registry
@@ -422,6 +423,7 @@ def test_a_unique_job_can_forward_its_own_next_run(declare, created_by, is_from_
             for name in ("parent_id", "has_default_creator"):
                 del headers["pgbroker.forward"][name]
             JobPayload.objects.update(headers=headers)
+            connection.cursor().execute(SchemaChange("0041_old_shapes", "0041_old_shapes").sql)
         raise broker.Snooze(3600)
 
     first = poll.enqueue()

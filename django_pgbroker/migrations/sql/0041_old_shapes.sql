@@ -1,1 +1,21 @@
-select;
+-- Up to 0.3.0, a forwarding job named the job that enqueued it only in created_by. Without that parent, a unique job's
+-- next run would count as a duplicate of it.
+update pgbroker.job_payload
+set headers = jsonb_set(headers, '{pgbroker.forward}', headers -> 'pgbroker.forward' || jsonb_build_object(
+    'parent_id', substr(headers #>> '{pgbroker.forward,created_by}', 5)::bigint, 'has_default_creator', true
+))
+where job_id = any (array(
+      select id from pgbroker.job
+      where job_type_id = any (array(select id from pgbroker.job_type where starts_with(name, 'pgbroker.forward.')))
+  ))
+  and not headers -> 'pgbroker.forward' ? 'parent_id'
+  and headers #>> '{pgbroker.forward,created_by}' ~ '^job [0-9]{1,18}$';
+
+update pgbroker.archived_job
+set headers = jsonb_set(headers, '{pgbroker.forward}', headers -> 'pgbroker.forward' || jsonb_build_object(
+    'parent_id', substr(headers #>> '{pgbroker.forward,created_by}', 5)::bigint, 'has_default_creator', true
+))
+where state <> 10 and job_type_id > 0
+  and job_type_id = any (array(select id from pgbroker.job_type where starts_with(name, 'pgbroker.forward.')))
+  and not headers -> 'pgbroker.forward' ? 'parent_id'
+  and headers #>> '{pgbroker.forward,created_by}' ~ '^job [0-9]{1,18}$';
