@@ -33,7 +33,7 @@ CREATE FUNCTION pgbroker.clock()
  STABLE PARALLEL SAFE
 AS $function$ select statement_timestamp() $function$;
 REVOKE ALL ON FUNCTION pgbroker.clock() FROM PUBLIC;
-COMMENT ON FUNCTION pgbroker.clock() IS 'django_pgbroker migration 40';
+COMMENT ON FUNCTION pgbroker.clock() IS 'django_pgbroker migration 41';
 
 -- One row for each unfinished job, with its state and lease. This is the most frequently written table.
 CREATE TABLE pgbroker.job (
@@ -1656,23 +1656,4 @@ end
 $function$;
 REVOKE ALL ON FUNCTION pgbroker.keep_audit() FROM PUBLIC;
 
--- A trigger on worker that keeps idempotency keys stable while a worker of 0.1.0 runs.
-CREATE FUNCTION pgbroker.extend_plain_keys()
- RETURNS trigger
- LANGUAGE plpgsql
- SECURITY DEFINER
- SET search_path TO 'pg_catalog', 'pg_temp'
-AS $function$
-begin
-    update pgbroker.installation
-    set plain_keys_until = greatest(plain_keys_until, new.heartbeat_at + 5 * new.heartbeat_seconds * interval '1 second')
-    where id = (select id from pgbroker.installation for no key update skip locked)
-      and (new.started_at <= plain_keys_until or not exists (select from pgbroker.worker where registration is not null));
-    return null;
-end
-$function$;
-REVOKE ALL ON FUNCTION pgbroker.extend_plain_keys() FROM PUBLIC;
-
 CREATE TRIGGER audit_entry_append_only BEFORE DELETE OR UPDATE OR TRUNCATE ON pgbroker.audit_entry FOR EACH STATEMENT EXECUTE FUNCTION pgbroker.keep_audit();
-
-CREATE TRIGGER extend_plain_keys AFTER INSERT OR UPDATE OF heartbeat_at ON pgbroker.worker FOR EACH ROW WHEN (new.registration IS NULL AND new.stopped_at IS NULL) EXECUTE FUNCTION pgbroker.extend_plain_keys();

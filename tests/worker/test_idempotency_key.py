@@ -1,4 +1,4 @@
-"""Test that a job's idempotency key never changes, even while 0.1.0 workers run alongside newer ones."""
+"""Test that a job's idempotency key never changes, even if 0.1.0 has stored the job."""
 
 import pytest
 
@@ -8,6 +8,7 @@ from django_pgbroker.store.claim import claim_jobs
 from tests.worker.links import make_fake_context
 
 IDENTITY = SchemaChange("0011_identity", migration="0011_identity")
+OLD_SHAPES = SchemaChange("0041_old_shapes", migration="0041_old_shapes")
 
 
 def test_the_key_is_the_same_after_a_retry_and_a_redrive(declare, run_until_empty):
@@ -34,7 +35,8 @@ def upgrade(broker_database, rows):
     """Return a function that reapplies the migration to the existing rows."""
 
     def upgrade():
-        rows.gateway.connection.execute(f"{IDENTITY.reverse_sql};{IDENTITY.sql}", prepare=False)
+        script = [OLD_SHAPES.reverse_sql, IDENTITY.reverse_sql, IDENTITY.sql, OLD_SHAPES.sql]
+        rows.gateway.connection.execute(";".join(script), prepare=False)
 
     return upgrade
 
@@ -62,48 +64,11 @@ def test_only_jobs_created_before_migration_keep_the_plain_key(rows, upgrade):
     assert not has_plain_key(rows, created_in=0)
 
 
-def test_new_jobs_get_plain_keys_while_an_old_worker_is_alive(rows, upgrade):
-    old = rows.worker()
-    upgrade()
-    rows.run("update pgbroker.worker set registration = gen_random_uuid() where id = %s", rows.worker())
-    assert has_plain_key(rows, created_in=0)
-
-    rows.run("update pgbroker.worker set heartbeat_at = now() + interval '1 hour' where id = %s", old)
-    rows.run("update pgbroker.worker set heartbeat_at = now() + interval '3 hours' where id <> %s", old)
-
-    assert has_plain_key(rows, created_in=3600)
-    assert not has_plain_key(rows, created_in=7200)
-
-
-@pytest.mark.parametrize("is_upgraded", [False, True])
-def test_late_old_worker_affects_keys_only_before_first_new_worker(rows, upgrade, start, is_upgraded):
-    upgrade()
-    if is_upgraded:
-        start(until_empty=True).join()
-    rows.run(
-        "insert into pgbroker.worker (name, hostname, process_id, version, queues, concurrency, heartbeat_seconds)"
-        " values ('old', 'host', 1, '0.1.0', '{}', 1, 12)"
-    )
-
-    assert has_plain_key(rows, created_in=0) is not is_upgraded
-
-
-def test_tokens_increase_when_old_and_new_workers_alternate(rows, upgrade):
-    next_old_token = "select nextval('pgbroker.lease_token_seq')"
-    tokens = []
-    for _ in range(3):
-        rows.job(rows.queue())
-        tokens += [rows.one(next_old_token), claim(rows).lease_token]
-    upgrade()
-    tokens.append(rows.one(next_old_token))
-
-    assert tokens == sorted(set(tokens))
-
-
 def test_a_role_that_could_claim_before_the_migration_needs_no_new_grant(broker_database, rows):
     job_id = rows.job(rows.queue())
     grants = [f"grant all on {what} schema pgbroker to shop" for what in ("", "all tables in", "all sequences in")]
-    script = [IDENTITY.reverse_sql, "create role shop", *grants, "grant execute on function pgbroker.clock to shop"]
+    undo = [OLD_SHAPES.reverse_sql, IDENTITY.reverse_sql]
+    script = [*undo, "create role shop", *grants, "grant execute on function pgbroker.clock to shop"]
 
     with rows.gateway.connection.transaction(force_rollback=True):
         rows.gateway.connection.execute(";".join([*script, IDENTITY.sql, "set local role shop"]), prepare=False)

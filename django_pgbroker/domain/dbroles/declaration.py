@@ -240,6 +240,5 @@ FUNCTIONS = {
     "detach_partition": Access(worker="execute", is_definer=True),
     "trim_history": Access(worker="execute", is_definer=True),
     "prune_audit_log": Access(worker="execute", is_definer=True),
-    "extend_plain_keys": Access(is_definer=True),
     "keep_audit": Access(),
 }

@@ -19,3 +19,6 @@ where state <> 10 and job_type_id > 0
   and job_type_id = any (array(select id from pgbroker.job_type where starts_with(name, 'pgbroker.forward.')))
   and not headers -> 'pgbroker.forward' ? 'parent_id'
   and headers #>> '{pgbroker.forward,created_by}' ~ '^job [0-9]{1,18}$';
+
+-- It served workers of 0.1.0 that ran beside newer ones. The cutoff stays, so stored jobs keep their idempotency keys.
+drop function if exists pgbroker.extend_plain_keys cascade;
