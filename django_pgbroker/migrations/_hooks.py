@@ -21,7 +21,7 @@ from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.schema_locks import MIGRATE_LOCK
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.migrations._schema_change import HOW_TO_DISCARD, build_schema, defer_permissions, restore_roles
-from django_pgbroker.migrations._schema_version import read_version
+from django_pgbroker.migrations._schema_version import is_behind, read_version
 from django_pgbroker.operations.databases import ignoring_inline
 from django_pgbroker.operations.schedules.sync_report import describe_sync
 from django_pgbroker.operations.setup.database_roles import read_access
@@ -136,6 +136,8 @@ def prepare_migrated_schema(
 
     for each in restore_roles(using):
         write(f"Fixed: {each.message}")
+    if is_behind(using):  # The release that belongs to this schema syncs it.
+        return
     if problem := read_access(using).explain_hidden_rows(tenancy=get_settings().tenancy):
         sys.stderr.write(f"Queues, limits and schedules were not synced. {' '.join(problem)}\n")
         return

@@ -26,7 +26,15 @@ def read_version(alias: str) -> int | None:
     return 8 if is_first_release else None
 
 
+def is_behind(alias: str) -> bool:
+    """Return whether the schema is known to lack some of this code's migrations."""
+    return (version := read_version(alias)) is not None and version < _find_latest()
+
+
 def list_newer_versions(alias: str) -> range:
     """Return the numbers of the schema's migrations that this code doesn't have."""
-    latest = max(int(path.name[:4]) for path in (Path(__file__).parent / "sql").glob("*.sql"))
-    return range(latest + 1, (read_version(alias) or 0) + 1)
+    return range(_find_latest() + 1, (read_version(alias) or 0) + 1)
+
+
+def _find_latest() -> int:
+    return max(int(path.name[:4]) for path in (Path(__file__).parent / "sql").glob("*.sql"))

@@ -45,7 +45,6 @@ def sync_limits(alias: str) -> None:
     A renamed job type keeps its quarantine, and jobs of older versions get the keys of their upcast arguments.
     """
     gateway = CallerGateway(alias)
-    # Do this first: after migrating backwards, it raises the error that the caller ignores.
     _store_limits(gateway)
     for job_type in registry.all():
         if job_type.aliases:

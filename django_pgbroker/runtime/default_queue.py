@@ -7,13 +7,11 @@ import math
 from contextlib import suppress
 
 from django.db import DatabaseError, InterfaceError
-from psycopg.errors import UndefinedColumn
 from psycopg.pq import TransactionStatus
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.runtime.clocks import read_uptime
 from django_pgbroker.runtime.db.django_connections import transaction_status
-from django_pgbroker.store.errors import find_sqlstate
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.names import find_celery_name, set_celery_name
 
@@ -27,11 +25,7 @@ _names: dict[tuple[str, str], tuple[str | None, float]] = {}
 def declare_name(own: str, alias: str) -> None:
     """Store ``own``, unless another app was first."""
     settings = get_settings()
-    try:
-        set_celery_name(CallerGateway(alias), settings.default_queue, own)
-    except DatabaseError as error:
-        if find_sqlstate(error) != UndefinedColumn.sqlstate:  # After migrating backwards.
-            raise
+    set_celery_name(CallerGateway(alias), settings.default_queue, own)
     if alias == settings.database_of(settings.default_queue):
         _names.pop((own, settings.default_queue), None)
         load_name(own)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from django.db import DatabaseError, connections, transaction
 from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.recorder import MigrationRecorder
-from psycopg.errors import LockNotAvailable, UndefinedFunction
+from psycopg.errors import LockNotAvailable
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
@@ -21,7 +21,6 @@ from django_pgbroker.operations.schedules.sync_report import SyncReport
 from django_pgbroker.registry import declares_schedules, registry
 from django_pgbroker.runtime.declarations import sync_limits
 from django_pgbroker.runtime.names import declare_names
-from django_pgbroker.store.errors import is_not_migrated
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 from django_pgbroker.store.partitions import ensure_partitions
 from django_pgbroker.tenancy import all_tenants
@@ -102,7 +101,7 @@ def prepare_database(alias: str, on_sync_error: Callable[[str], object] = lambda
 def declare_in_database(alias: str, on_sync_error: Callable[[str], object] = lambda message: None) -> SyncReport:
     """Store the names, limits and schedules that the code declares."""
     declare_names(alias)
-    _sync_limits(alias)
+    sync_limits(alias)
     return try_to_sync_schedules(alias, on_sync_error)
 
 
@@ -117,15 +116,6 @@ def _start_ids(alias: str) -> None:
     for mapped in others:
         if is_same_database(alias, mapped) and not is_same_database(alias, main):
             CallerGateway(alias).execute("start_ids", {"start": id_range_of(mapped).start, "below": IDS_PER_DATABASE})
-
-
-def _sync_limits(alias: str) -> None:
-    try:
-        sync_limits(alias)
-    except DatabaseError as error:
-        # After migrating backwards, tables or columns do not exist.
-        if not is_not_migrated(error):
-            raise
 
 
 def try_to_sync_schedules(
@@ -143,8 +133,7 @@ def try_to_sync_schedules(
 
 
 def _has_synced_schedules(alias: str) -> bool:
-    with transaction.atomic(alias):  # After migrating backwards, the table does not exist.
-        return Schedule.objects.using(alias).filter(owner=get_settings().schedule_owner, removed_at=None).exists()
+    return Schedule.objects.using(alias).filter(owner=get_settings().schedule_owner, removed_at=None).exists()
 
 
 def _prepare_partitions(alias: str) -> None:
@@ -153,8 +142,6 @@ def _prepare_partitions(alias: str) -> None:
     connection.ensure_connection()
     try:
         ensure_partitions(Gateway(connection.connection), settings.partition_period, settings.partition_days_ahead)
-    except UndefinedFunction:
-        pass  # The schema is at an earlier migration. The workers of that release create their own partitions.
     except LockNotAvailable:
         telemetry.warning(
             "partitions.delayed",
