@@ -17,7 +17,7 @@ SEQUENCE_HEADER = "pgbroker.sequence"
 #: Whether the job's priority is strict (1) or ages (0). Without it, only a Celery task's is.
 STRICT_HEADER = "pgbroker.strict"
 
-#: Marks a Celery task. It is 2 if the sender knew Celery's name for the default queue, and otherwise 1.
+#: Marks a Celery task. Its value is 2. ``migrate`` converts the tasks of earlier releases that have 1.
 #: Middleware can see it, so it is not in ``INTERNAL_HEADERS``.
 CELERY_HEADER = "pgbroker.celery"
 

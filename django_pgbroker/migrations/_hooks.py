@@ -33,6 +33,8 @@ from django_pgbroker.operations.setup.installation import (
     prepare_database,
 )
 from django_pgbroker.runtime.django_internals import are_tests_running
+from django_pgbroker.runtime.lifecycle import database_migrated
+from django_pgbroker.tenancy import all_tenants
 
 _forget_inline_jobs = lazy_function("django_pgbroker.inline.memory.forget_all")
 _save_migrated_rows = lazy_function("django_pgbroker.testing.migrated_rows.save_migrated_rows")
@@ -141,8 +143,9 @@ def prepare_migrated_schema(
     if problem := read_access(using).explain_hidden_rows(tenancy=get_settings().tenancy):
         sys.stderr.write(f"Queues, limits and schedules were not synced. {' '.join(problem)}\n")
         return
-    with loading_only_schedules():
+    with loading_only_schedules(), all_tenants():
         report = prepare_database(using, on_sync_error=write)
+        database_migrated.send(None, using=using)
     for line in describe_sync(report):
         write(line)
     if get_settings().celery_beat:

@@ -3,54 +3,49 @@
 In these functions, ``own`` is the ``task_default_queue`` of this process. It stands in while no name is stored.
 """
 
-import math
 from contextlib import suppress
 
 from django.db import DatabaseError, InterfaceError
 from psycopg.pq import TransactionStatus
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.runtime.clocks import read_uptime
 from django_pgbroker.runtime.db.django_connections import transaction_status
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.names import find_celery_name, set_celery_name
 
-#: How often a process looks for a name that isn't stored yet. A stored name is read once.
-_RECHECK_SECONDS = 60
-
-#: By ``own`` and ``DEFAULT_QUEUE``, the stored name and when to read it again.
-_names: dict[tuple[str, str], tuple[str | None, float]] = {}
+#: The stored name, by ``own`` and ``DEFAULT_QUEUE``.
+_names: dict[tuple[str, str], str] = {}
 
 
-def declare_name(own: str, alias: str) -> None:
-    """Store ``own``, unless another app was first."""
+def declare_name(own: str, alias: str) -> bool:
+    """Store ``own``, unless another app was first. Return whether this call has stored it."""
     settings = get_settings()
-    set_celery_name(CallerGateway(alias), settings.default_queue, own)
-    if alias == settings.database_of(settings.default_queue):
-        _names.pop((own, settings.default_queue), None)
-        load_name(own)
+    is_first = set_celery_name(CallerGateway(alias), settings.default_queue, own)
+    if alias != settings.database_of(settings.default_queue):
+        return False
+    _names.pop((own, settings.default_queue), None)
+    load_name(own)
+    return is_first
 
 
-def load_name(own: str) -> bool:
-    """Read the name if necessary, and return whether it is known. An error is left to the caller's own query."""
+def load_name(own: str) -> None:
+    """Read the name unless it is known. An error is left to the caller's own query."""
     settings = get_settings()
     queue = settings.default_queue
-    name, expires_at = _names.get((own, queue), (None, 0.0))
-    if read_uptime() >= expires_at and not settings.inline:
-        gateway = CallerGateway(settings.database_of(queue))
-        connection = gateway.connection
-        if connection.vendor != "postgresql" or transaction_status(connection) == TransactionStatus.INERROR:
-            return False
+    if (own, queue) in _names or settings.inline:
+        return
+    gateway = CallerGateway(settings.database_of(queue))
+    connection = gateway.connection
+    if connection.vendor == "postgresql" and transaction_status(connection) != TransactionStatus.INERROR:
         with suppress(DatabaseError, InterfaceError):
-            name = find_celery_name(gateway, queue)
-            _names[own, queue] = name, math.inf if name else read_uptime() + _RECHECK_SECONDS
-    return name is not None
+            if name := find_celery_name(gateway, queue):
+                _names[own, queue] = name
 
 
 def find_separate_queue(name: str, own: str) -> str:
     """Return a queue that no other name of Celery's has. This runs no query."""
     default = get_settings().default_queue
-    if name == (_names.get((own, default), (None,))[0] or own):
+    if name == _names.get((own, default), own):
         return default
     return f"celery.{name}" if name == default else name
 

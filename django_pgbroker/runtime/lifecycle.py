@@ -11,8 +11,6 @@ class WorkerEvent(Enum):
     STARTING = auto()
     #: The worker is connected, and creates the rows of its queues. A receiver can return more queues to serve.
     DECLARING = auto()
-    #: The worker is about to claim with its first or with changed options, and waits for the receivers.
-    SERVING = auto()
     READY = auto()
     HEARTBEAT = auto()
     DRAINING = auto()
@@ -21,8 +19,7 @@ class WorkerEvent(Enum):
     CHILD_STOPPING = auto()
 
 
-#: Passes ``event``, and for ``STARTING`` and ``DECLARING`` the worker's ``options``. For ``SERVING``,
-#: it passes the ``worker``, and the event ``until``, which is set when these options no longer apply.
+#: Passes ``event``, and for ``STARTING`` and ``DECLARING`` the worker's ``options``.
 worker_event = Signal()
 
 #: Passes ``jobs`` and ``using``, before the commit. No worker will report these jobs, because none had claimed them.
@@ -30,6 +27,9 @@ waiting_jobs_cancelled = Signal()
 
 #: Passes ``using``, after ``migrate`` or a worker has created the rows of the declared queues.
 names_declared = Signal()
+
+#: Passes ``using``, at the end of ``migrate``.
+database_migrated = Signal()
 
 #: A receiver returns the names of the project's Celery tasks, on any broker.
 task_names_wanted = Signal()

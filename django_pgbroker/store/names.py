@@ -90,10 +90,10 @@ def find_job_type_ids(gateway: Gateway, names: Iterable[str]) -> dict[str, int]:
     return dict(gateway.fetch("find_job_type_ids", {"names": array_of_texts(names)}))
 
 
-def set_celery_name(gateway: CallerGateway, queue: str, name: str) -> None:
-    """Store Celery's name for a queue. The first name stays."""
+def set_celery_name(gateway: CallerGateway, queue: str, name: str) -> bool:
+    """Store Celery's name for a queue, unless it has one. Return whether it was stored."""
     with gateway.all_or_nothing(read_committed=True):
-        gateway.fetch("set_celery_name", {"queue": queue, "name": name})
+        return bool(gateway.fetch("set_celery_name", {"queue": queue, "name": name}))
 
 
 def find_celery_name(gateway: CallerGateway, queue: str) -> str | None:

@@ -1,6 +1,5 @@
 """The worker's main loop: collect outcomes, run a poll cycle, and hand the claimed jobs to the pools."""
 
-import threading
 import time
 from collections.abc import Callable, Container, Iterable, Sequence
 from contextlib import suppress
@@ -104,7 +103,6 @@ class Worker:
         self.session: Session | None = None
         self._has_announced_drain = False
         self._drain_awaits: Callable[[], bool] = bool
-        self._options_ended = threading.Event()
         #: The number of handlers still running when ``run`` returned. Their jobs were released.
         self.left_running = 0
         #: Whether an operator asked the worker to exit. Set when ``run`` returns.
@@ -132,7 +130,6 @@ class Worker:
         _announce(WorkerEvent.READY)
         with self._watchdog:
             try:
-                self._announce_options()
                 if on_ready:
                     on_ready()
                 while not self._is_done(session):
@@ -246,11 +243,6 @@ class Worker:
         self._on_heartbeat(running, is_draining)
         _announce(WorkerEvent.HEARTBEAT)
 
-    def _announce_options(self) -> None:
-        self._options_ended.set()
-        self._options_ended = threading.Event()
-        worker_event.send(None, event=WorkerEvent.SERVING, worker=self, until=self._options_ended)
-
     def _announce_drain(self) -> None:
         if not self._has_announced_drain:
             self._has_announced_drain = True
@@ -258,7 +250,6 @@ class Worker:
 
     def _finish(self, session: Session) -> None:
         self.health.record_iteration()
-        self._options_ended.set()
         self._announce_drain()
         if self.stopping.drain.is_set():
             session.shorten_timeout()
@@ -369,7 +360,6 @@ class Worker:
         self._dispatch_claims()
         if options is not session.options:
             session.change_options(options)
-            self._announce_options()
         session.skip_missing_types()
         self._dispatcher.update_pollers()
         self._controller.pause_new_pollers()

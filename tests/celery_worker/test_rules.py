@@ -157,9 +157,7 @@ def test_a_rate_limit_has_one_value(app, site):
 def test_each_worker_only_runs_its_own_queue(app, site, first, second):
     app.conf.task_default_queue = first
     declare_names("default")
-    stored = site.send("add", 0, 0, queue=second)  # Then put it where the second app stored it in 0.4.0.
-    broker.move_jobs(job_of(stored).id, "default", actor="test")
-    connection.cursor().execute("""update pgbroker.job_payload set headers = '{"pgbroker.celery": 1}'""")
+    stored = site.send("add", 0, 0, queue=second)
     waiting = site.send("add", 1, 1)
 
     worker = site.start(CELERY_TASK_DEFAULT_QUEUE=second)

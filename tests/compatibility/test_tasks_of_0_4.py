@@ -17,16 +17,8 @@ CELERY = "celery -A mailroom.celery worker -c 1 -l INFO --without-mingle --witho
 #: For each of Celery's queues that 0.4.0 stored in "default", its queue now and the settings of its app.
 RENAMED = {"default": ("celery.default", {}), "green": ("green", {"CELERY_TASK_DEFAULT_QUEUE": "green"})}
 
-#: From the upgrade notes, for a rollback to 0.4.0.
-MOVE_BACK = "django pgbroker_jobs move --queue {} --to default --yes"
-MARK_AS_OLD = """
-update pgbroker.job_payload set headers = headers || '{"pgbroker.celery": 1}'
-where headers ? 'pgbroker.celery' and job_id in (
-    select job.id from pgbroker.job join pgbroker.queue on queue.id = queue_id where queue.name = %s
-)
-"""
-
 QUEUES = "select array_agg(distinct name) from pgbroker.job join pgbroker.queue on queue.id = queue_id"
+PAUSED = "select array_agg(name order by name) from pgbroker.queue where paused_at is not null"
 
 
 @pytest.fixture
@@ -55,16 +47,10 @@ def stop(worker):
 
 @pytest.mark.parametrize(
     ("queue", "command", "through"),
-    [
-        ("default", f"{CELERY} default", None),
-        ("green", "django pgbroker_worker --queues green", "0.5.0"),
-        pytest.param("green", f"{CELERY} green", None, marks=pytest.mark.drill),
-        pytest.param("default", f"{CELERY} default", "0.5.0", marks=pytest.mark.drill),
-        pytest.param("default", "django pgbroker_worker --queues celery.default", None, marks=pytest.mark.drill),
-    ],
+    [("default", f"{CELERY} default", None), ("green", "django pgbroker_worker --queues green", "0.5.0")],
 )
 @pytest.mark.expects_errors("job.dead", "KeyError")
-def test_tasks_follow_their_queue_once_it_is_resumed(postbox, owner_crew, finished, *, queue, command, through):
+def test_tasks_follow_their_queue_with_its_pause(postbox, owner_crew, finished, *, queue, command, through):
     old, new = (postbox(version, queue, RENAMED[queue][1]) for version in ("0.4.0", "now"))
     old.run("shop postbox.migrate")
     [worker] = wait_until_ready(old.start(f"{CELERY} {queue}"))
@@ -75,16 +61,14 @@ def test_tasks_follow_their_queue_once_it_is_resumed(postbox, owner_crew, finish
     for version in filter(None, (through, "now")):
         postbox(version, "celery").run("shop postbox.migrate")
 
-    [worker] = wait_until_ready(new.start(command))
-    new.run("shop postbox.run_new")
-    assert (finished(), owner_crew.one(QUEUES)) == (["new"], ["default"])
+    assert owner_crew.one(PAUSED) == sorted(["default", RENAMED[queue][0]])
 
-    new.run("shop postbox.resume postbox.make_due")
-    wait_until(lambda: len(finished()) == 5, "the waiting tasks run", 30)
-    old.run("shop postbox.send_late postbox.redrive")
-    wait_until(lambda: len(finished()) == 7, "the late tasks run", 30)
+    [worker] = wait_until_ready(new.start(command))
+    new.run(f"django pgbroker_queues resume {RENAMED[queue][0]}")
+    new.run("shop postbox.make_due postbox.redrive")
+    wait_until(lambda: len(finished()) == 5, "the tasks run", 30)
     stop(worker)
-    assert sorted(finished()[1:]) == ["dead", "large", "late", "pending", "retried", "scheduled"]
+    assert sorted(finished()) == ["dead", "large", "pending", "retried", "scheduled"]
     assert (owner_crew.one(QUEUES), owner_crew.one(UNFINISHED)) == (["default"], 2)
 
 
@@ -101,49 +85,25 @@ def test_tasks_follow_their_queue_in_a_second_database(postbox, second_crew, fin
     assert second_crew.one(QUEUES) == ["celery.default"]
 
 
-@pytest.mark.parametrize("queue", ["default", pytest.param("green", marks=pytest.mark.drill)])
-def test_the_steps_for_a_rollback_strand_no_task(postbox, owner_crew, finished, queue):
-    renamed, settings = RENAMED[queue]
-    old, new = (postbox(version, queue, settings) for version in ("0.4.0", "now"))
-    postbox("now", "celery").run("shop postbox.migrate")
-    new.run("shop postbox.send_waiting")
-    assert owner_crew.one(QUEUES) == [renamed]
-
-    owner_crew.run(MARK_AS_OLD, renamed)
-    old.run(MOVE_BACK.format(renamed))
-
-    assert owner_crew.one(QUEUES) == ["default"]
-    [worker] = wait_until_ready(old.start(f"{CELERY} {queue}"))
-    wait_until(lambda: sorted(finished()) == ["large", "pending"], "the tasks run", 30)
-    stop(worker)
-    new.run("shop postbox.make_due")
-    [worker] = wait_until_ready(new.start(f"{CELERY} {queue}"))
-    wait_until(lambda: "scheduled" in finished(), "the last task runs after a second upgrade", 30)
-    stop(worker)
-
-
 @pytest.mark.parametrize(
     ("order", "queue", "command", "through"),
     [
         ("rabbitmq", "celery", f"{CELERY} celery", None),
         ("redis", "celery", "django pgbroker_worker --concurrency 1", "0.5.0"),
-        pytest.param("rabbitmq", "celery", "django pgbroker_worker --concurrency 1", "0.5.0", marks=pytest.mark.drill),
-        pytest.param("redis", "default", f"{CELERY} default", None, marks=pytest.mark.drill),
     ],
 )
 def test_waiting_tasks_take_their_place_among_new_ones(postbox, finished, *, order, queue, command, through):
     old, settings = postbox("0.4.0", queue), {"CELERY_BROKER_TRANSPORT_OPTIONS": {"priority_order": order}}
     old.run("shop postbox.migrate postbox.send_priorities")
     postbox(through, queue, settings).run("shop postbox.migrate postbox.send_more_priorities")
-    old.run("shop postbox.send_priority_during_deploy")
     new = postbox("now", queue, settings)
     new.run("shop postbox.migrate")
 
     [worker] = wait_until_ready(new.start(command))
 
-    wait_until(lambda: len(finished()) == 55, "all tasks run")
+    wait_until(lambda: len(finished()) == 54, "all tasks run")
     stop(worker)
-    expected = ["old 9", "new 8", "old 7", "old 5", "new 1", "old 0"]
+    expected = ["old 9", "new 8", "old 7", "new 1", "old 0"]
     assert [label for label, _ in groupby(each[:5] for each in finished())] == expected[
         :: -1 if order == "redis" else 1
     ]

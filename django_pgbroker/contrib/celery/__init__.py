@@ -32,6 +32,7 @@ from django_pgbroker.lazy import lazy_function
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.lifecycle import (
     beat_call_wanted,
+    database_migrated,
     names_declared,
     task_names_wanted,
     task_parameters_wanted,
@@ -47,6 +48,7 @@ _add_step = lazy_function(f"{__name__}.consumer.step.add_step")
 _connect_receivers = lazy_function(f"{__name__}.receivers.connect_receivers")
 _check_celery = lazy_function(f"{__name__}.checks.check_celery")
 _check_late_entries = lazy_function(f"{__name__}.checks.check_late_entries")
+_convert_old_tasks = lazy_function(f"{__name__}.misplaced_tasks.convert_old_tasks")
 _declare_default_name = lazy_function(f"{__name__}.queues.declare_default_name")
 _find_beat_call = lazy_function(f"{__name__}.beat.find_call")
 _guard_results = lazy_function(f"{__name__}.uncommitted.guard_results")
@@ -68,6 +70,7 @@ def install() -> None:
     register(_check_beat, "pgbroker_beat", deploy=True)
     waiting_jobs_cancelled.connect(_on_cancelled)
     names_declared.connect(_on_names_declared)
+    database_migrated.connect(_on_migrated)
     task_names_wanted.connect(_on_task_names_wanted)
     task_parameters_wanted.connect(_on_parameters_wanted)
     beat_call_wanted.connect(_on_beat_call_wanted)
@@ -105,6 +108,11 @@ def _on_cancelled(jobs: list[Any], using: str, **_: Any) -> None:
 def _on_names_declared(using: str, **_: Any) -> None:
     if list_apps():
         _declare_default_name(using)
+
+
+def _on_migrated(using: str, **_: Any) -> None:
+    if list_apps():
+        _convert_old_tasks(using)
 
 
 def _on_task_names_wanted(**_: Any) -> Any:

@@ -141,14 +141,13 @@ def _choose_queue(celery_queue: str, job_type: JobType) -> str | None:
 
 
 def _enqueue(message: TaskMessage) -> None:
-    job = prepare_task(message, knows_queues=load_default_name())
+    load_default_name()
+    job = prepare_task(message)
     run_pipeline([job], is_project_call=True)
     remember_until_commit(message.task_id, job.using)
 
 
-def prepare_task(
-    message: TaskMessage, using: str | None = None, *, knows_queues: bool = False, **overrides: Any
-) -> NewJob:
+def prepare_task(message: TaskMessage, using: str | None = None, **overrides: Any) -> NewJob:
     job_type = find_job_type(message.task_name)
     given: dict[str, Any] = {
         "queue": _choose_queue(message.queue, job_type),
@@ -157,7 +156,7 @@ def prepare_task(
         **overrides,
     }
     options = JobOptions(**given) if any(given.values()) else NO_OPTIONS
-    headers = {CELERY_HEADER: 2 if knows_queues else 1}
+    headers = {CELERY_HEADER: 2}
     if get_settings().default_priority and not message.priority:
         headers[STRICT_HEADER] = 0
     job = prepare_job(job_type, message.to_arguments(), options, using, own_headers=headers)

@@ -1,13 +1,16 @@
 """Find the job queue for one of Celery's queues. ``runtime.default_queue`` has the rule."""
 
-from collections.abc import Iterable
 from typing import Any
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.app import get_app, read_setting
 from django_pgbroker.contrib.celery.names import queue_name
+from django_pgbroker.lazy import lazy_function
 from django_pgbroker.runtime import default_queue
+from django_pgbroker.tenancy import all_tenants
+
+_move_early_tasks = lazy_function("django_pgbroker.contrib.celery.misplaced_tasks.move_early_tasks")
 
 
 def own_queue(app: Any = None) -> str:
@@ -15,12 +18,15 @@ def own_queue(app: Any = None) -> str:
 
 
 def declare_default_name(alias: str) -> None:
-    default_queue.declare_name(queue_name(get_app().conf.task_default_queue), alias)
+    name = get_app().conf.task_default_queue
+    if default_queue.declare_name(queue_name(name), alias):
+        with all_tenants():
+            _move_early_tasks(alias, name)
 
 
-def load_default_name(app: Any = None) -> bool:
+def load_default_name(app: Any = None) -> None:
     """Call this before ``find_job_queue()``, where a query is allowed."""
-    return default_queue.load_name(own_queue(app))
+    default_queue.load_name(own_queue(app))
 
 
 def find_job_queue(celery_queue: str, app: Any = None) -> str:
@@ -35,17 +41,3 @@ def log_renamed_queue(celery_queue: str) -> None:
             effect = f"shares it until you add {separate!r} beside it in PGBROKER['QUEUES'] or 'QUEUE_DATABASES'"
         message = f"The queue {default!r} belongs to another of Celery's queues. Celery's {celery_queue!r} {effect}."
         telemetry.warning("celery.default_queue_taken", message)
-
-
-def find_moves(celery_queues: Iterable[str]) -> dict[tuple[str, str], str]:
-    """Return where tasks belong whose sender didn't know the default queue's name, as in 0.4.0.
-
-    Each key is the job queue that such a sender chose, and the name of Celery's queue.
-    """
-    settings, moves = get_settings(), dict[tuple[str, str], str]()
-    routed = {*settings.routes.values(), *(each.queue for each in settings.tenants.values())} - {settings.default_queue}
-    for name in celery_queues:
-        target, own = find_job_queue(name), queue_name(name)
-        sources = {own, settings.default_queue if own == own_queue() else own} - {target} - routed
-        moves |= {(source, name): target for source in sources}
-    return moves

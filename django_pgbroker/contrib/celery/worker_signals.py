@@ -2,7 +2,6 @@
 
 import logging
 import os
-import threading
 from contextlib import ExitStack
 from functools import cache
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -20,15 +19,13 @@ from django_pgbroker.contrib.celery.checks import check_pgbroker_worker
 from django_pgbroker.contrib.celery.internals import without_django_fixups
 from django_pgbroker.contrib.celery.job_types import find_job_type
 from django_pgbroker.contrib.celery.names import node_name
-from django_pgbroker.contrib.celery.old_tasks import watch_old_tasks
-from django_pgbroker.contrib.celery.queues import find_job_queue, find_moves, load_default_name
+from django_pgbroker.contrib.celery.queues import find_job_queue, load_default_name
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.runtime.lifecycle import WorkerEvent
 from django_pgbroker.runtime.names import declare_names
 
 if TYPE_CHECKING:
     from django_pgbroker.worker.options import WorkerOptions
-    from django_pgbroker.worker.worker import Worker
 
 _until_exit = ExitStack()
 
@@ -40,7 +37,7 @@ class Sender(NamedTuple):
     hostname: str = node_name()
 
 
-def send_worker_signals(*, event: WorkerEvent, options: "WorkerOptions | None" = None, **more: Any) -> set[str]:
+def send_worker_signals(*, event: WorkerEvent, options: "WorkerOptions | None" = None, **_: Any) -> set[str]:
     app, hostname = get_app(), node_name()
     sender = Sender(app)
     match event:
@@ -61,8 +58,6 @@ def send_worker_signals(*, event: WorkerEvent, options: "WorkerOptions | None" =
         case WorkerEvent.DECLARING:
             assert options is not None
             return _declare_queues(app, options)
-        case WorkerEvent.SERVING:
-            _watch_old_tasks(app, more["worker"], more["until"])
         case WorkerEvent.READY:
             signals.worker_ready.send(sender=sender)
         case WorkerEvent.HEARTBEAT:
@@ -106,16 +101,6 @@ def _declare_queues(app: Any, options: "WorkerOptions") -> set[str]:
     # "--queues default" covers both of these, even where they are separate queues.
     defaults = (app.conf.task_default_queue, settings.default_queue)
     return {find_job_queue(name) for name in defaults if settings.default_queue in options.named_queues}
-
-
-def _watch_old_tasks(app: Any, worker: "Worker", until: threading.Event) -> None:
-    """Fetch tasks for the queues that this worker serves, unless it serves them where they are."""
-    assert worker.session is not None
-    options = worker.options
-    served = {*options.named_queues, *worker.session.implied_queues}
-    names = (app.conf.task_default_queue, options.settings.default_queue)
-    moves = {} if options.serves_all_queues else find_moves(names)
-    watch_old_tasks(worker, {key: to for key, to in moves.items() if to in served and key[0] not in served}, until)
 
 
 def _register_late_tasks(app: Any) -> None:

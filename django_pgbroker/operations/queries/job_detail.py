@@ -121,10 +121,10 @@ class JobDetail:
         return self._find_wait(OutcomeCause.NO_CONNECTION, WAITING_FOR_CONNECTION)
 
     def _find_wait(self, cause: OutcomeCause, prefix: str) -> str | None:
-        """Workers before 0.4.0 record no cause and reset none, so the reason has to match too."""
+        """The cause outlasts later attempts, so the last execution has to match too."""
         last = self.executions[0] if self.executions else None
         reason = (last.reason or "") if last and last.outcome == Outcome.SNOOZED else ""
-        is_waiting = self.is_live and self.state is not JobState.RUNNING and self.job.snooze_cause in (cause, None)
+        is_waiting = self.is_live and self.state is not JobState.RUNNING and self.job.snooze_cause == cause
         return reason.removeprefix(prefix) if is_waiting and reason.startswith(prefix) else None
 
     @property

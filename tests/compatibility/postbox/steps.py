@@ -47,19 +47,6 @@ def pause():
     broker.pause_queue("default", actor="ada")
 
 
-def resume():
-    broker.resume_queue("default", actor="ada")
-
-
-def run_new():
-    send(tasks.echo, "new", queue=QUEUE)
-    wait_for("new", JobState.COMPLETED)
-
-
-def send_late():
-    send(tasks.echo, "late", queue=QUEUE)
-
-
 def make_due():
     for label in ("retried", "scheduled"):
         for handle in broker.jobs_for(f"celery:{label}"):
@@ -75,10 +62,6 @@ def send_priorities():
     send(tasks.echo, "old 9", queue=QUEUE, priority=9)
     send(tasks.echo, "old 7", LARGE, queue=QUEUE, priority=7)
     send(tasks.echo, "old 0", queue=QUEUE, priority=0)
-
-
-def send_priority_during_deploy():
-    send(tasks.echo, "old 5", queue=QUEUE, priority=5)
 
 
 def send_more_priorities():

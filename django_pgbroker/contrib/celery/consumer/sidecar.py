@@ -39,8 +39,7 @@ from django_pgbroker.contrib.celery.job_types import (
     register_remote_task,
 )
 from django_pgbroker.contrib.celery.names import job_type_name
-from django_pgbroker.contrib.celery.old_tasks import watch_old_tasks
-from django_pgbroker.contrib.celery.queues import find_job_queue, find_moves, log_renamed_queue
+from django_pgbroker.contrib.celery.queues import find_job_queue, log_renamed_queue
 from django_pgbroker.contrib.celery.relay import get_relay
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.executor_kinds import ExecutorKind
@@ -51,7 +50,6 @@ from django_pgbroker.operations.limits.actions import reset_limit, set_limit
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.db.listener import worker_connections
 from django_pgbroker.runtime.db.notifier import flush_notifications
-from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
 from django_pgbroker.runtime.stopping import exit_after
 from django_pgbroker.service.assembly import WorkerService
 from django_pgbroker.store.celery_messages import Subscription
@@ -74,7 +72,6 @@ class SidecarOptions(WorkerOptions):
 
     is_celery: ClassVar[bool] = True
 
-    celery_queues: frozenset[str] = frozenset()
     task_queues: frozenset[str] = frozenset()
     task_types: frozenset[str] = frozenset()
     task_throttles: Mapping[str, Throttle] = field(default_factory=dict)
@@ -128,7 +125,6 @@ def make_options(
         name=node,
         # Celery decides how long a shutdown waits for tasks.
         settings=replace(settings, drain_seconds=MAX_TIMEOUT_SECONDS),
-        celery_queues=consuming.queues,
         task_queues=task_queues,
         task_types=frozenset(register_remote_task(name, *each).name for name, each in consuming.tasks.items()),
     )
@@ -147,13 +143,11 @@ class Sidecar:
         self._statuses: SimpleQueue[int] = SimpleQueue()
         self._has_worker_exited = threading.Event()
         self._queues: frozenset[str] = frozenset()
-        self._has_served: set[Worker] = set()
         #: By task name and limit, so that a limit keeps its tokens while it doesn't change.
         self._throttles: dict[tuple[str, OwnLimit], Throttle] = {}
 
     def run(self) -> None:
         """The main function of the process. Its exit status is 0 if it stopped on request and lost no job."""
-        worker_event.connect(self._on_worker_event)
         for alias, link in zip(get_settings().databases, self._links, strict=True):
             options = make_options(self._node, alias, Consuming(frozenset(), {}))
             self._workers[alias] = Worker(options, make_process_pool=partial(CeleryPool, link, tickets=self._tickets))
@@ -179,13 +173,6 @@ class Sidecar:
             for other in self._workers.values():
                 (other.stopping.request_abort if status not in (0, RECYCLED) else other.stopping.request_finish)()
             self._statuses.put(status)
-
-    def _on_worker_event(self, *, event: WorkerEvent, **more: Any) -> None:
-        if event is WorkerEvent.SERVING and (options := more["worker"].session.options).task_queues:
-            worker = more["worker"]
-            moves = {key: to for key, to in find_moves(options.celery_queues).items() if to in options.task_queues}
-            watch_old_tasks(worker, moves, more["until"], should_wait=worker not in self._has_served)
-            self._has_served.add(worker)
 
     def _subscribe(self) -> None:
         """Receive control commands, as soon as the worker has its connections."""

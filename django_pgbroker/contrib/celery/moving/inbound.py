@@ -59,13 +59,13 @@ def move_in(move: Move, broker: Destination, *, takes_unacked: bool) -> None:
 
 def _move_batch(move: Move, source: Source, batch: Sequence[Held]) -> None:
     by_database: dict[str, dict[Held, _Task]] = defaultdict(dict)
-    knows_queues = load_default_name()
+    load_default_name()
     for held in batch:
         subject = "A message"
         try:
             message = with_known_route(held.read())
             subject = f"Task {message.task_name}[{message.task_id}]"
-            task = _Task(prepare_moved_task(message, knows_queues=knows_queues), _identify(message))
+            task = _Task(prepare_moved_task(message), _identify(message))
         except Exception as error:
             move.refuse(held.queue, subject, f"{type(error).__name__}: {error}")
         else:
@@ -78,11 +78,11 @@ def _move_batch(move: Move, source: Source, batch: Sequence[Held]) -> None:
         move_receipts.delete_receipts(gateway, [receipts[held] for held in removed])
 
 
-def prepare_moved_task(message: TaskMessage, *, knows_queues: bool) -> NewJob:
+def prepare_moved_task(message: TaskMessage) -> NewJob:
     check_content_type(message)
     properties = {name: value for name, value in message.properties.items() if name != "delivery_tag"}
     message = message._replace(properties=properties)
-    job = prepare_task(message, knows_queues=knows_queues, tenant=message.headers.get(TENANT_HEADER))
+    job = prepare_task(message, tenant=message.headers.get(TENANT_HEADER))
     return job._replace(ignores_quotas=True)  # The task was accepted when it was sent.
 
 

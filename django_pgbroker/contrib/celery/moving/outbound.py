@@ -194,7 +194,8 @@ def _move_batch(move: Move, target: Target, jobs: QuerySet[Job], postponed: _Pos
             postponed[alias, each.task.queue].append(each.job_id)
         _cancel_moved(target, [each.job_id for each in confirmed], alias)
         for task in (dropped := target.take_dropped()):
-            run_pipeline([prepare_moved_task(task, knows_queues=load_default_name())])
+            load_default_name()
+            run_pipeline([prepare_moved_task(task)])
         if revoked:  # The other broker's workers would run them.
             cancel_jobs(revoked, actor="celery", reason="revoked", using=alias)
     move.advance(len(confirmed) - len(dropped))
