@@ -20,7 +20,7 @@ from django_pgbroker.domain.limits import deduplication
 from django_pgbroker.domain.limits.key_template import KeyTemplate
 from django_pgbroker.domain.typed.identity import write_flat_identity, write_identity
 from django_pgbroker.domain.typed.serialization import encode
-from django_pgbroker.models import Job, JobKey
+from django_pgbroker.models import ArchivedJob, Job, JobKey
 from django_pgbroker.operations.setup.installation import prepare_database
 from django_pgbroker.registry import registry
 from django_pgbroker.store.statement import expand
@@ -219,6 +219,17 @@ def test_a_key_of_0_2_matches_only_the_arguments_of_its_job(declare, name):
             producer.enqueue(Deleted(1))
     else:
         assert not producer.enqueue(Deleted(1)).is_duplicate
+
+
+def test_a_key_of_0_2_matches_for_its_period_after_its_job_is_deleted(declare):
+    """Only its hash is left, so no migration can compute the current key."""
+    sync = declare("tests.sync", keep="failures", unique=Unique(period=600))(handle)
+    store_as_in_0_2(first := sync.enqueue(Created(1)), '{"value":{"id":1}}')
+    run_jobs()
+    prepare_database("default")
+
+    assert not ArchivedJob.objects.exists()
+    assert sync.enqueue(Created(1)) == first
 
 
 @pytest.mark.parametrize("keep", ["all", "failures"])
