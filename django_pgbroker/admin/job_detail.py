@@ -42,7 +42,7 @@ def show_stack(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpR
         else:
             notice = _(
                 "The stack was requested and appears below within seconds. If it doesn't, the handler has not started "
-                "yet, or its worker is frozen or runs an earlier release."
+                "yet, or its worker is frozen."
             )
             model_admin.message_user(request, notice, messages.INFO)
     return HttpResponseRedirect(model_admin.page_url(pk))

@@ -44,6 +44,7 @@ class Migration(migrations.Migration):
         SchemaChange(
             "0041_old_shapes",
             migration="0041_old_shapes",
+            locks=["limit_key", "worker"],
             state_operations=[
                 migrations.RenameField("rungroup", "culprit_id", "root_cause_id"),
                 migrations.AlterField(

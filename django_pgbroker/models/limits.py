@@ -98,6 +98,7 @@ class LimitKey(models.Model):
     used_at = UTCDateTimeField(db_default=Clock())
     wake_at = UTCDateTimeField(null=True, blank=True)
     wake_queue_id = models.BigIntegerField(null=True, blank=True)
+    #: Only workers of 0.6.0 use it.
     bounds_at = UTCDateTimeField(null=True, blank=True)
     parked_from = TimestampOrNever(default=None, blank=True)
     first_job_id = models.BigIntegerField(null=True, blank=True)

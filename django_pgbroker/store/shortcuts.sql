@@ -69,7 +69,7 @@ head as materialized (
     select job.id, job.ctid as job_version, limit_key.ctid as key_version
     from unnest({{ passed('pgbroker.held_keys', bigint[]) }}) as held (id)
     cross join lateral (
-        select ctid, id, job_ids, used_at, bounds_at, first_job_id, next_transaction_id, open_transaction_ids
+        select ctid, id, job_ids, first_job_id, next_transaction_id, open_transaction_ids
         {{ find_key(held.id) }}
     ) as limit_key
     cross join lateral (select {{ oldest_in_sequence }} as id offset 0) as oldest
@@ -97,7 +97,7 @@ claimed as (
 ),
 saved as (
     update pgbroker.limit_key
-    set job_ids = array[head.id], used_at = pgbroker.clock(), bounds_at = case when bounds_at = used_at then pgbroker.clock() end
+    set job_ids = array[head.id], used_at = pgbroker.clock()
     from head
     where limit_key.ctid = key_version
 )

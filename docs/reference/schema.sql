@@ -547,7 +547,7 @@ CREATE TABLE pgbroker.limit_key (
     wake_at timestamp with time zone,
     wake_queue_id bigint,
     bounds_at timestamp with time zone,
-    parked_from timestamp with time zone NOT NULL DEFAULT 'infinity'::timestamp with time zone,
+    parked_from timestamp with time zone NOT NULL DEFAULT '1000-01-01 00:00:00+00'::timestamp with time zone,
     first_job_id bigint,
     open_transaction_ids bigint[],
     next_transaction_id bigint,

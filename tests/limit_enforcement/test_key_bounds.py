@@ -6,6 +6,7 @@ import pytest
 from django.db import connection, transaction
 
 from django_pgbroker import Concurrency, set_job_priorities
+from django_pgbroker.migrations._schema_change import SchemaChange
 
 pytestmark = pytest.mark.oldest
 
@@ -77,7 +78,7 @@ def test_a_job_parked_by_an_earlier_release_is_woken(export, connect, rows):
         " where id = %s",
         waiting.id,
     )
-    rows.run("update pgbroker.limit_key set used_at = pgbroker.clock()")
+    rows.gateway.connection.execute(SchemaChange("0041_old_shapes", "0041_old_shapes").sql, prepare=False)
 
     worker.finish()
 

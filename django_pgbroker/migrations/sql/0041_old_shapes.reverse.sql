@@ -1,3 +1,5 @@
+alter table pgbroker.limit_key alter column parked_from set default 'infinity';
+
 create function pgbroker.extend_plain_keys() returns trigger
 language plpgsql security definer
 set search_path = pg_catalog, pg_temp

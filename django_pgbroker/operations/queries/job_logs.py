@@ -93,6 +93,6 @@ def fetch_stack(job: Any) -> JobLog:
         if not is_held:
             raise ActionRefused(f"Attempt {job.attempt} of job {job.pk} ended before its stack could be read.")
     raise ActionRefused(
-        f"The worker of job {job.pk} sent no stack. The handler has not started yet, or the worker is frozen, runs "
-        "an earlier release or is pgbroker_run. Run `manage.py pgbroker_workers list` to check on it."
+        f"The worker of job {job.pk} sent no stack. The handler has not started yet, or the worker is frozen "
+        "or is pgbroker_run. Run `manage.py pgbroker_workers list` to check on it."
     )

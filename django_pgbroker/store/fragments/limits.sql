@@ -88,10 +88,9 @@ select
     end::float8 as room,
     limit_id is null as is_sequence,
     case when oldest.id is not null then {{ sequence_head(limit_key.id, oldest.id) }} end as head_id,
-    used_at, row_version, bounds.parked_from, oldest.id as oldest_id
+    used_at, row_version, parked_from, oldest.id as oldest_id
 from unnest($1) as wanted_key (id)
 cross join lateral (select ctid as row_version, * {{ find_key(wanted_key.id) }}) as limit_key
-cross join lateral (select case when bounds_at = used_at then parked_from else '-infinity' end as parked_from) as bounds
 left join lateral (select * from pgbroker.job_limit where job_limit.id = limit_id offset 0) as job_limit on true
 cross join lateral (select {{ refill_rate }} as rate) as bucket
 cross join lateral (
@@ -156,7 +155,7 @@ format(key_pattern, variadic array(
 -- The lowest ID among the jobs of the sequence in the row "limit_key", without reading the entries of its finished jobs.
 -- Only a transaction that hadn't committed when first_job_id was saved can have added a lower ID, by committing late or
 -- with a redrive. Transaction IDs from the future come from a dump of another server.
-case when bounds_at = used_at and next_transaction_id <= {{ next_transaction_id }} then least(
+case when next_transaction_id <= {{ next_transaction_id }} then least(
     (select member.id {{ sequence_members(limit_key.id, first_job_id) }} order by member.sequence_id, member.id limit 1),
     (
         select min(late.id)

@@ -149,7 +149,7 @@ parked as (
 saved as (
     update pgbroker.limit_key
     set job_ids = changed.job_ids, tokens = changed.tokens, next_cost = changed.next_cost,
-        used_at = pgbroker.clock(), bounds_at = pgbroker.clock(),
+        used_at = pgbroker.clock(),
         parked_from = least(
             case when changed.parked_from < 'infinity' then (
                 select claim_order
@@ -257,7 +257,7 @@ with held as materialized (
     from (
         {{ key_usage(
             {{ passed('pgbroker.held_keys', bigint[]) }},
-            key = '' or wake_at is not null or bounds.parked_from < 'infinity'
+            key = '' or wake_at is not null or parked_from < 'infinity'
         ) }}
     ) as usage
 ),
@@ -392,7 +392,7 @@ with outdated as materialized (
     where waited_for.id = any (%(unused_ids)s::bigint[])
        or waited_for.id <> all (array(select key_id from ({{ job_keys(array[first.id]) }}) as keys))
        or (
-           select bounds_at = used_at and (first.claim_order < parked_from or first.id < first_job_id)
+           select first.claim_order < parked_from or first.id < first_job_id
            {{ find_key(waited_for.id) }}
        )
 ),
