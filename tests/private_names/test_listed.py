@@ -1,4 +1,4 @@
-"""The package uses no private name and makes no patch beyond those that docs/contributing.md lists."""
+"""The package uses no private name and makes no patch beyond those that README.md lists."""
 
 import ast
 import json
@@ -26,7 +26,7 @@ def read_sources():
 
 def read_rows():
     """Return the package, names, file and function of each row of the table."""
-    page = (ROOT / "docs/contributing.md").read_text(encoding="utf-8")
+    page = (ROOT / "tests/private_names/README.md").read_text(encoding="utf-8")
     rows = re.findall(r"^\| ([\w-]+) \| (.+?) \| `(\S+\.py)::(\S+)` \|", page, re.MULTILINE)
     return [(package, re.findall(r"`(\w+)`", names), path, scope) for package, names, path, scope in rows]
 
@@ -45,7 +45,7 @@ def test_every_private_name_and_patch_is_listed():
         for use in (*find_private_names(tree, own), *find_patches(tree))
     ]
 
-    assert find_unlisted(uses) == [], "use a public API, or see 'Private names' in docs/contributing.md"
+    assert find_unlisted(uses) == [], "use a public API, or see tests/private_names/README.md"
 
 
 def test_each_private_name_is_behind_one_function():
