@@ -956,14 +956,12 @@ begin
     end if;
     -- A tenant that the caller can't see is reported as unknown below.
     if rules ? 'quota_owner' and exists (select from pgbroker.tenant as known where known.name = enqueue.tenant) then
-        if has_function_privilege('pgbroker.charge_quotas(text, text, text, bigint)', 'execute') then
-            perform pgbroker.charge_quotas(rules ->> 'quota_owner', queue, tenant, octet_length(stored_text));
-        else
-            raise warning using
-                errcode = '01PB1',
-                message = format('Job type %L was enqueued without checking max_pending and tenant quotas.', job_type),
+        if not has_function_privilege('pgbroker.charge_quotas(text, text, text, bigint)', 'execute') then
+            raise insufficient_privilege using
+                message = 'This login cannot check max_pending and tenant quotas.',
                 hint = format('Run: GRANT EXECUTE ON FUNCTION pgbroker.charge_quotas TO %I;', current_user);
         end if;
+        perform pgbroker.charge_quotas(rules ->> 'quota_owner', queue, tenant, octet_length(stored_text));
     end if;
     new_job_id := pgbroker.insert_job_v1(
         json_build_object(
@@ -987,16 +985,14 @@ begin
                 'A tenant exists once the project has enqueued a job for it.';
     end if;
     if defaults ? 'tags' then
-        if has_table_privilege('pgbroker.job_tag', 'insert') then
-            insert into pgbroker.job_tag (job_id, tenant_id, tag)
-            select new_job_id, (select id from pgbroker.tenant as known where known.name = enqueue.tenant), listed
-            from jsonb_array_elements_text(defaults -> 'tags') as listed;
-        else
-            raise warning using
-                errcode = '01PB1',
-                message = format('Job type %L was enqueued without its tags.', job_type),
+        if not has_table_privilege('pgbroker.job_tag', 'insert') then
+            raise insufficient_privilege using
+                message = format('This login cannot store the tags of job type %L.', job_type),
                 hint = format('Run: GRANT INSERT ON pgbroker.job_tag TO %I;', current_user);
         end if;
+        insert into pgbroker.job_tag (job_id, tenant_id, tag)
+        select new_job_id, (select id from pgbroker.tenant as known where known.name = enqueue.tenant), listed
+        from jsonb_array_elements_text(defaults -> 'tags') as listed;
     end if;
     return new_job_id;
 end

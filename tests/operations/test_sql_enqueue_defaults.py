@@ -116,7 +116,7 @@ def test_a_login_from_before_the_migration_gets_the_defaults(client, declare, de
         client.enqueue("tests.charge")
         client.connection.execute("reset role")
         assert client.connection.execute("select max_attempts from pgbroker.job").fetchall() == [(1,)]
-    assert client.has_warned("job_tag", "billing")
+        assert client.connection.execute("select from pgbroker.job_tag").rowcount == len(OWN["tags"])
 
 
 @pytest.mark.parametrize(

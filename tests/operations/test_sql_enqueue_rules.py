@@ -28,7 +28,7 @@ __all__ = ["declare"]
 
 pytestmark = pytest.mark.oldest
 
-QUEUE_FULL, QUOTA_EXCEEDED, SKIPPED, REFUSED = "PB001", "PB002", "01PB1", "0A000"
+QUEUE_FULL, QUOTA_EXCEEDED, NOT_GRANTED, REFUSED = "PB001", "PB002", "42501", "0A000"
 ID = uuid4()
 
 #: The grants that 0.2.0 documented.
@@ -59,12 +59,8 @@ class Client:
                 query = f"select pgbroker.enqueue(%s, %s::jsonb{options})"
                 return self.connection.execute(query, [job_type, json.dumps(arguments or {})]).fetchone()[0]
         except psycopg.Error as error:
-            self.error = error.diag.message_primary
+            self.error, self.hint = error.diag.message_primary, error.diag.message_hint
             return error.sqlstate
-
-    def has_warned(self, *names):
-        [(sqlstate, text)] = self.warnings
-        return sqlstate == SKIPPED and all(name in text for name in names)
 
 
 @pytest.fixture
@@ -262,13 +258,21 @@ def test_a_login_from_before_the_migration_gets_the_quotas(client, deploy):
         assert (client.enqueue(), client.warnings) == (QUOTA_EXCEEDED, [])
 
 
-@pytest.mark.parametrize("has_quota", [False, True])
-def test_a_new_login_with_the_released_grants_can_enqueue(client, ordered, deploy, has_quota):
-    deploy(TENANTS={"*": {"max_pending": 5}} if has_quota else {})
+@pytest.mark.parametrize(
+    ("values", "tags"), [({"TENANTS": {"*": {"max_pending": 5}}}, []), ({}, ["billing"])], ids=["quota", "tags"]
+)
+def test_a_login_is_refused_only_where_it_needs_a_missing_grant(client, declare, deploy, values, tags):
+    declare("tests.charge", tags=tags)(lambda: None)
+    declare("tests.plain")(lambda: None)
+    deploy(**values)
     with client.connection.transaction(force_rollback=True):
         client.connection.execute(f"{RELEASED_GRANTS} set local role billing", prepare=False)
-        assert isinstance(client.enqueue("tests.apply", {"account": 1}), int)
-    assert client.has_warned("charge_quotas", "billing") if has_quota else not client.warnings
+        assert not tags or isinstance(client.enqueue("tests.plain"), int)
+        assert client.enqueue("tests.charge") == NOT_GRANTED
+
+        grant = client.hint.removeprefix("Run: ")
+        client.connection.execute(f"reset role; {grant} set local role billing", prepare=False)
+        assert isinstance(client.enqueue("tests.charge"), int)
 
 
 def test_the_function_has_the_current_queries_for_quotas():
