@@ -173,34 +173,17 @@ def test_sqs_without_a_region_sends_nothing(sqs, configure):
     assert not sqs.take("nowhere", "us-east-1")
 
 
-@pytest.mark.parametrize("source", ["options", "AWS_DEFAULT_REGION"])
+@pytest.mark.parametrize("source", ["options", "AWS_REGION", "AWS_DEFAULT_REGION"])
 def test_a_missing_sqs_queue_is_created_in_the_chosen_region(sqs, configure, monkeypatch, caplog, source):
-    monkeypatch.setenv("AWS_DEFAULT_REGION", "us-east-1" if source == "options" else "eu-west-1")
+    monkeypatch.setenv("AWS_DEFAULT_REGION", "us-east-1")
+    if source != "options":
+        monkeypatch.setenv(source, "eu-west-1")
     options = {"region": "eu-west-1"} if source == "options" else {}
     configure(url="sqs://dummy:dummy@", queue=f"new-{source}", options=options)
 
     assert deliver(1) == [None]
     assert list(map(read_payload, sqs.take(f"new-{source}"))) == [1]
     assert [getattr(each, "event", "") for each in caplog.records].count("outbox.queue_created") == 1
-
-
-def test_with_only_aws_region_a_message_waits_until_its_queue_exists(sqs, configure, broker_clock, monkeypatch):
-    monkeypatch.setenv("AWS_REGION", "eu-west-1")
-    configure(url="sqs://dummy:dummy@", queue="late")
-    assert deliver(1) == [DeliveryFailed]
-    assert "QueueUrls" not in sqs.client().list_queues(QueueNamePrefix="late")
-
-    sqs.options("late")
-    broker_clock.advance(300)
-
-    assert deliver() == [None]
-    assert list(map(read_payload, sqs.take("late"))) == [1]
-
-
-def test_an_sqs_queue_is_created_if_the_options_describe_it(sqs, configure, monkeypatch):
-    monkeypatch.setenv("AWS_REGION", "eu-west-1")
-    configure(url="sqs://dummy:dummy@", queue="described", options={"queue_tags": {"team": "shop"}})
-    assert deliver(1) == [None]
 
 
 @pytest.mark.parametrize("queue", ["listed", "predefined"])

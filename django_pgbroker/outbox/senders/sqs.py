@@ -20,9 +20,6 @@ _REGION = re.compile(r"\b([a-z]+(?:-[a-z]+)+-\d+)\.(?:(?:queue\.|vpce\.)?amazona
 _TOO_LARGE = re.compile(r"must be shorter than \d+ bytes|\(413\)")
 _MAX_MESSAGE_BYTES = 1024 * 1024
 
-#: kombu's options for a new queue. A destination that sets one asks for its queue to be created.
-_CREATION_OPTIONS = frozenset({"sqs-creation-attributes", "queue_tags"})
-
 
 class _MissingQueue(DeliveryFailed):
     pass
@@ -40,16 +37,13 @@ class _Channel(SQS.Channel):  # type: ignore[misc]
         return {}
 
     def _create_queue(self, queue_name: str, attributes: dict[str, str]) -> Any:
-        missing = (
-            f"The SQS queue {queue_name!r} does not exist in {self.region}. Create it, or check the destination's "
-            "queue, region and account."
-        )
-        if _CREATION_OPTIONS.isdisjoint(self.transport_options):
-            raise _MissingQueue(missing)
         try:
             created = super()._create_queue(queue_name, attributes)
         except ClientError as error:
-            raise _MissingQueue(f"{missing} It could not be created: {error}") from error
+            raise _MissingQueue(
+                f"The SQS queue {queue_name!r} does not exist in {self.region}. Create it, or check the destination's "
+                f"queue, region and account. It could not be created: {error}"
+            ) from error
         telemetry.warning(
             "outbox.queue_created",
             f"Created the SQS queue {queue_name!r} in {self.region}. If it should have existed, check the "
@@ -73,9 +67,6 @@ class SqsSender(VirtualSender):
             for name, queue in (given.get("predefined_queues") or {}).items()
         }
         options["region"] = self._choose_region(options["predefined_queues"].values())
-        # A platform sets AWS_REGION to where the code runs, which need not be where the queue's consumers look.
-        if given.get("region") or self.destination.address.hostname or options["region"] == boto3.Session().region_name:
-            options.setdefault("sqs-creation-attributes", {})
         return open_connection(self.destination, options, transport=_Transport)
 
     def _choose_region(self, queues: Collection[Mapping[str, Any]]) -> str | None:
