@@ -30,7 +30,6 @@ from django_pgbroker.runtime.signal_sender import HookCall, SignalCall, captured
 from django_pgbroker.store.job_queries import Run
 from django_pgbroker.worker.handlers.events import send_outcome_signals
 from django_pgbroker.worker.handlers.interruption import Interruptible
-from django_pgbroker.worker.handlers.link import StopRequests
 
 #: How often jobs may enqueue themselves without a delay after one commit.
 MAX_REPEATS = 10_000
@@ -166,7 +165,7 @@ class Runner:
                 self._waiting += self.memory.record(job, by_id[job.id])
         deliveries: list[SignalCall | HookCall] = []
         captured.set(deliveries)
-        send_outcome_signals([(by_id[each.id], each) for each in claims], executor.directory, stops=StopRequests())
+        send_outcome_signals([(by_id[each.id], each) for each in claims], executor.directory)
         for delivery in deliveries:
             with _hiding_open_transactions():
                 delivery.deliver()

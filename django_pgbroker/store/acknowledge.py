@@ -108,7 +108,7 @@ def read_ack_report(*cursors: psycopg.Cursor[Any]) -> AckReport:
 
 
 def read_acknowledged(*cursors: psycopg.Cursor[Any]) -> tuple[AckReport, frozenset[int]]:
-    """Return the report, and the IDs of the jobs that were cancelled instead of requeued."""
+    """Return the report, and the IDs of the jobs that were cancelled on request."""
     rows = [row for cursor in cursors for row in cursor.fetchall()]
     busy, stale, cancelled = (
         frozenset(job_id for job_id, status in rows if status == wanted) for wanted in ("busy", "stale", "cancelled")

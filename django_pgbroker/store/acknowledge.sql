@@ -27,7 +27,7 @@ and lease_token not in (select unnest({{ passed('pgbroker.skipped_tokens', bigin
 --          pieces bigint (of upload_results, if results, reasons and errors are null),
 --          lapsed boolean (only expired leases), spared bigint[] (lost jobs that keep their attempt and their place in the queue)
 -- returns: only the jobs that need attention: id and 'busy' (still claimed, but locked), 'stale' (the claim has ended),
---          or 'cancelled' (instead of requeued)
+--          or 'cancelled' (on request)
 -- moves:   running -> pending | scheduled | parked | completed | cancelled | dead
 -- locks:   job rows by id, skipping locked rows; then only this worker's statistics rows
 -- index:   job_pkey
@@ -255,7 +255,7 @@ where (select count(*) from locked) < cardinality(%(ids)s::bigint[])
 union all
 select id, 'cancelled'
 from unusual
-where cancel_reason is not null and (%(next_states)s::smallint[])[position] < {{ job.completed }};
+where cancel_reason is not null;
 
 
 -- name: acknowledge_successes

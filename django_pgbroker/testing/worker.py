@@ -28,7 +28,7 @@ from django_pgbroker.worker.handlers.chunk import split_by_tenant
 from django_pgbroker.worker.handlers.events import send_outcome_signals
 from django_pgbroker.worker.handlers.executor import Executor
 from django_pgbroker.worker.handlers.interruption import Interruptible
-from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink, StopRequests
+from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
 from django_pgbroker.worker.run_groups import RunGroupUpdater
 from django_pgbroker.worker.session import Session
@@ -194,7 +194,7 @@ class InlineWorker:
             recorded=[each for each in results if each.is_recorded],
             freed_keys=freed_keys,
         )
-        stale, parents = report.acknowledged.stale, report.parents_to_retry
+        stale, parents, cancelled = report.acknowledged.stale, report.parents_to_retry, report.cancelled
         if busy := report.acknowledged.busy:  # The lock may have ended. Don't wait, because the test can hold it.
             report = run_cycle_safely(
                 self._session,
@@ -204,10 +204,11 @@ class InlineWorker:
                 freed_keys=freed_keys,
             )
             stale, parents = stale | report.acknowledged.stale, parents + report.parents_to_retry
+            cancelled |= report.cancelled
         groups = RunGroupUpdater()
         groups.record(finished, parents)
         groups.update(self._session.gateway, is_idle=True)
-        self._send_signals(finished, stale)
+        self._send_signals(finished, stale, cancelled)
         return [
             JobRun(
                 claim.id,
@@ -219,11 +220,13 @@ class InlineWorker:
             for result, claim in finished
         ]
 
-    def _send_signals(self, finished: Sequence[tuple[AttemptResult, ClaimedJob]], stale: frozenset[int]) -> None:
+    def _send_signals(
+        self, finished: Sequence[tuple[AttemptResult, ClaimedJob]], stale: frozenset[int], cancelled: frozenset[int]
+    ) -> None:
         deliveries: list[SignalCall | HookCall] = []
         token = captured.set(deliveries)
         try:
-            send_outcome_signals(finished, self._directory, refused=stale, stops=StopRequests())
+            send_outcome_signals(finished, self._directory, refused=stale, cancelled=cancelled)
         finally:
             captured.reset(token)
         for delivery in deliveries:

@@ -180,7 +180,7 @@ class CycleReport(NamedTuple):
     progressed: AckReport = _NOTHING
     parents_to_retry: tuple[int, ...] = ()
     unblocked_queues: frozenset[str] | None = None
-    #: The jobs that were cancelled instead of requeued.
+    #: The jobs that were cancelled on request, whatever their outcome.
     cancelled: frozenset[int] = frozenset()
 
 

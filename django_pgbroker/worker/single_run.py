@@ -239,7 +239,7 @@ class SingleRun:
                 return False
             time.sleep(_PAUSE_SECONDS)
         send_outcome_signals(
-            [(result, claim)], session.directory, refused=report.acknowledged.stale, stops=self._state.stops
+            [(result, claim)], session.directory, refused=report.acknowledged.stale, cancelled=report.cancelled
         )
         queues = set(report.woken_queues)
         if result.next_state is JobState.PENDING:

@@ -476,7 +476,6 @@ class Worker:
             session.directory,
             refused=report.acknowledged.stale,
             cancelled=report.cancelled,
-            stops=self._state.stops,
         )
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         self._state.stops.forget_all(claim.lease_token for _, claim in finished)

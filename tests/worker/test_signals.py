@@ -15,6 +15,7 @@ from django_pgbroker.maintenance.reclaim import Reclaimer
 from django_pgbroker.models import ArchivedJob, Job
 from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.signal_sender import SignalCall, SignalSender, flush_signals
+from django_pgbroker.testing import run_jobs
 from django_pgbroker.worker.handlers.events import asend_started
 from tests.maintenance.waiting import wait_until
 from tests.worker.claims import make_claim
@@ -134,6 +135,26 @@ def test_cancelling_running_job_sends_job_cancelled_once(
 
     assert received.names[-1] == "job_cancelled"
     assert Counter(received.names)["job_cancelled"] == 1
+
+
+@pytest.mark.parametrize("runner", ["worker", "run_jobs"])
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_cancellation_that_the_worker_has_not_noticed_decides_the_signal(
+    declare, run_until_empty, received, *, fails, runner
+):
+    hooks = []
+
+    @declare(max_attempts=1, on_dead=hooks.append)
+    def race(ctx):
+        with connection.cursor() as cursor:  # Unlike cancel(), this notifies no worker.
+            cursor.execute("update pgbroker.job set cancel_requested_at = now() where id = %s", [ctx.id])
+        if fails:
+            raise ValueError("late")
+
+    handle = race.enqueue()
+    run_until_empty() if runner == "worker" else run_jobs(raise_errors=False)
+
+    assert (handle.status(), received.names[2:], hooks) == (JobState.CANCELLED, ["job_cancelled"], [])
 
 
 def quick_heartbeats():

@@ -17,7 +17,7 @@ from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob, JobFailure
 from django_pgbroker.domain.sensitive import redact_stored
 from django_pgbroker.domain.states import JobState, Outcome, OutcomeCause
-from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
+from django_pgbroker.domain.stops import JobStopped
 from django_pgbroker.registry import Hook, JobType
 from django_pgbroker.runtime.hidden_arguments import find_secrets
 from django_pgbroker.runtime.hold_logging import log_quarantined
@@ -34,7 +34,7 @@ from django_pgbroker.signals import (
 from django_pgbroker.worker.handlers.arguments import load_watched, reload_watched
 from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.job_log import job_log
-from django_pgbroker.worker.handlers.link import Directory, StopRequests
+from django_pgbroker.worker.handlers.link import Directory
 
 _SIGNALS_BY_STATE = {
     JobState.COMPLETED: job_succeeded,
@@ -93,12 +93,11 @@ def send_outcome_signals(
     *,
     refused: Collection[int] = (),
     cancelled: Collection[int] = (),
-    stops: StopRequests,
 ) -> None:
     """Queue the signals and hooks for committed outcomes.
 
-    ``refused`` are the IDs of jobs whose lease was lost. A job in ``cancelled``, or with a cancel request in
-    ``stops``, is reported as cancelled, whatever its outcome.
+    ``refused`` are the IDs of jobs whose lease was lost. A job in ``cancelled`` is reported as cancelled,
+    whatever its outcome.
     """
     has_receivers = any(signal.receivers for signal in _OUTCOME_SIGNALS)
     calls: list[SignalCall | HookCall] = []
@@ -108,7 +107,7 @@ def send_outcome_signals(
             continue
         if result.outcome is Outcome.COMPLETED and not (has_receivers or job_log.is_enabled):
             continue
-        is_cancelled = claim.id in cancelled or _is_cancelled(stops.find(claim.lease_token))
+        is_cancelled = claim.id in cancelled
         if job_log.is_enabled and result.outcome is Outcome.COMPLETED:
             job_log.returned(result, claim, directory, is_cancelled=is_cancelled)
         if has_receivers:
@@ -170,10 +169,6 @@ def _describe_failure(result: AttemptResult, claim: ClaimedJob, directory: Direc
         run_seconds=result.run_microseconds / 1_000_000,
         arguments=None if claim.arguments is None else redact_stored(json.loads(claim.arguments), job_type.sensitive),
     )
-
-
-def _is_cancelled(stop: Stop | None) -> bool:
-    return stop is not None and stop.kind is StopKind.CANCELLED
 
 
 def _choose_signals(
