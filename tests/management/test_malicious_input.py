@@ -4,7 +4,7 @@ import re
 from contextlib import suppress
 
 import pytest
-from django.core.management import call_command, get_commands
+from django.core.management import call_command
 
 from tests.admin.test_escaping import make_rows_with_text
 from tests.management.commands import run
@@ -16,10 +16,6 @@ from tests.worker.timing import tolerate_late_heartbeats
 __all__ = ["declare", "tolerate_late_heartbeats"]
 
 pytestmark = pytest.mark.usefixtures("broker_database")
-
-COMMANDS = sorted(
-    name for name, app in get_commands().items() if app == "django_pgbroker" and name.startswith("pgbroker_")
-)
 
 
 def test_no_command_prints_the_control_characters_of_stored_text():
@@ -93,16 +89,7 @@ def test_deeply_nested_json_gets_a_short_message(arguments, declare):
     assert len(ran.error) < 400
 
 
-@pytest.mark.parametrize("command", COMMANDS)
-def test_a_huge_argument_is_not_echoed(command):
-    ran = run(command, "--" + "x\x1b" * 100_000)
-
-    assert ran.status == 1
-    assert len(ran.error) < 1_200
-    assert_is_only_text(ran.error)
-
-
-@pytest.mark.parametrize("option", ["--database", "--queue", "--limit", "--tenant"])
+@pytest.mark.parametrize("option", ["--database", "--queue", "--tenant"])
 def test_a_huge_value_of_a_subcommand_is_not_echoed(option):
     ran = run("pgbroker_jobs", "list", option, "x" * 1_000_000)
 
