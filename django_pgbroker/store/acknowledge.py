@@ -18,7 +18,7 @@ from django_pgbroker.store.transfers import upload_results
 
 def upload_large_results(gateway: Gateway, results: Sequence[AttemptResult], on_piece: Callable[[], None]) -> int:
     """Call this first in a transaction. Return the ``pieces`` for ``send_acknowledge_jobs()``."""
-    ordered = sorted(storable_results(gateway.connection, results), key=itemgetter(0))
+    ordered = sorted(results, key=itemgetter(0))
     texts = [each.result for each in ordered] + [each.reason for each in ordered]
     texts += _encode_errors([each.error for each in ordered])
     return upload_results(gateway, array_of_texts(texts), on_piece)
@@ -33,7 +33,6 @@ def send_acknowledge_jobs(
     pieces: int = 0,
 ) -> psycopg.Cursor[Any]:
     """Send ``acknowledge_jobs`` without waiting. Read the result with ``read_ack_report()``."""
-    results = storable_results(gateway.connection, results)
     ids, tokens, outcomes, next_states, delays, run_microseconds, return_values, errors, reasons, _, causes = zip(
         *sorted(results, key=itemgetter(0)), strict=True
     )
@@ -59,7 +58,6 @@ def send_acknowledge_jobs(
 
 def send_acknowledge_successes(gateway: Gateway, results: Sequence[AttemptResult]) -> psycopg.Cursor[Any]:
     """Acknowledge completed jobs at less cost. Retry those reported as busy with ``send_acknowledge_jobs``."""
-    results = storable_results(gateway.connection, results)
     ids, tokens, _, _, _, run_microseconds, return_values, _, reasons, _, _ = zip(
         *sorted(results, key=itemgetter(0)), strict=True
     )
@@ -133,6 +131,7 @@ def acknowledge_jobs(
     Raises:
         psycopg.DataError: A result contains data that PostgreSQL can't store. Nothing was recorded.
     """
+    results = storable_results(gateway.connection, results)
     return read_ack_report(send_acknowledge_jobs(gateway, results, only_expired=only_expired, spared=spared))
 
 

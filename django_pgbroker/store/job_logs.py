@@ -2,10 +2,9 @@
 
 import json
 from collections.abc import Sequence
-from functools import partial
 
 from django_pgbroker.domain.job_logs import LogUpdate
-from django_pgbroker.store.encoding import storable_text
+from django_pgbroker.store.encoding import choose_escape
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
@@ -14,7 +13,8 @@ def save_logs(gateway: Gateway, updates: Sequence[LogUpdate]) -> set[tuple[int, 
 
     Saving an update twice is harmless.
     """
-    storable = partial(storable_text, gateway.connection)
+    lines = (line for update in updates for line in update.lines.values())
+    storable = choose_escape(gateway.connection, (line.level + line.source + line.message for line in lines))
     encoded = [
         {
             "job_id": update.claim.id,

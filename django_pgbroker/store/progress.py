@@ -1,6 +1,6 @@
 """Store the progress, steps and cursors of running jobs."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from operator import itemgetter
 from typing import Any, NamedTuple
 
@@ -8,7 +8,7 @@ import psycopg
 
 from django_pgbroker.domain.progress import ProgressReport
 from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, array_of_texts
-from django_pgbroker.store.encoding import storable_text
+from django_pgbroker.store.encoding import choose_escape
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 #: A job's cursor is stored as a step with this otherwise invalid name, so it is read, fenced and deleted like one.
@@ -22,14 +22,21 @@ class SavedValue(NamedTuple):
     types: str | None = None
 
 
-def send_record_progress(gateway: Gateway, reports: Sequence[ProgressReport]) -> psycopg.Cursor[Any]:
+def choose_stage_escape(gateway: Gateway, reports: Sequence[ProgressReport]) -> Callable[[str], str]:
+    """Return the ``escape`` for ``send_record_progress()``. Call this before the pipeline starts."""
+    return choose_escape(gateway.connection, (progress.stage for _, _, progress in reports if progress))
+
+
+def send_record_progress(
+    gateway: Gateway, reports: Sequence[ProgressReport], escape: Callable[[str], str] = str
+) -> psycopg.Cursor[Any]:
     """Store the latest progress of claimed jobs. Pass at least one report, and at most one per job.
 
     Read the result with ``read_ack_report()``. Reports for ``busy`` jobs can be retried. Those for ``stale`` jobs were
     ignored.
     """
     ids, tokens, values = zip(*sorted(reports, key=itemgetter(0)), strict=True)
-    stages = [progress and progress.stage and storable_text(gateway.connection, progress.stage) for progress in values]
+    stages = [progress and progress.stage and escape(progress.stage) for progress in values]
     return gateway.send(
         "record_progress",
         {

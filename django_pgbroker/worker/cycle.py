@@ -34,6 +34,7 @@ from django_pgbroker.store.claim_bounds import (
     send_find_skipped_jobs,
     send_read_pending_jobs,
 )
+from django_pgbroker.store.encoding import storable_results
 from django_pgbroker.store.failures.timeouts import list_retried_timeouts, send_record_timeouts
 from django_pgbroker.store.job_queries import find_job_identity
 from django_pgbroker.store.limits.admission import (
@@ -45,7 +46,7 @@ from django_pgbroker.store.limits.admission import (
     send_wake_parked_jobs,
 )
 from django_pgbroker.store.limits.unused_tokens import list_refundable, send_list_unused_tokens
-from django_pgbroker.store.progress import send_record_progress
+from django_pgbroker.store.progress import choose_stage_escape, send_record_progress
 from django_pgbroker.store.waiting_jobs import read_promotion, send_promote_jobs
 from django_pgbroker.store.workflows.dependents import Released, read_released, send_release_dependents
 from django_pgbroker.worker.fetching.poller import Poll, QueuePoller
@@ -212,13 +213,15 @@ def run_cycle(  # noqa: PLR0917
         psycopg.DataError: An outcome cannot be stored. Nothing was committed.
     """
     gateway = session.gateway
+    results = storable_results(gateway.connection, results)
+    escape = choose_stage_escape(gateway, reports) if reports else str
     released = woken = None
     bounded = [poller for poller in session.pollers if poller.bounds.is_slow]
     shortcut = polls[0].shortcut if len(polls) == 1 else None
     is_one_statement = shortcut and not (results or reports or recorded or freed_keys or bounded)
     skips_wake = shortcut is Shortcut.SUCCESSORS and bool(freed_keys)
     with nullcontext() if is_one_statement else gateway.pipelined_transaction(meanwhile):
-        acknowledged, progressed, returns_tokens = _send_outcomes(session, results, reports, is_optimistic)
+        acknowledged, progressed, returns_tokens = _send_outcomes(session, results, reports, escape, is_optimistic)
         if recorded:
             send_count_completed_jobs(gateway, recorded)
         completed = [each.job_id for each in (*results, *recorded) if each.next_state is JobState.COMPLETED]
@@ -255,7 +258,11 @@ def run_cycle(  # noqa: PLR0917
 
 
 def _send_outcomes(
-    session: Session, results: Sequence[AttemptResult], reports: Sequence[ProgressReport], is_optimistic: bool
+    session: Session,
+    results: Sequence[AttemptResult],
+    reports: Sequence[ProgressReport],
+    escape: Callable[[str], str],
+    is_optimistic: bool,
 ) -> tuple[list[psycopg.Cursor[Any]], psycopg.Cursor[Any] | None, bool]:
     """Return the cursors of the acknowledgements and of the progress, and whether there are tokens to return."""
     gateway, omitting = session.gateway, session.directory.omitting_successes
@@ -264,7 +271,7 @@ def _send_outcomes(
     timeouts, unstarted = list_retried_timeouts(others), list_refundable(others)
     if results and (omitting or reports or timeouts or unstarted):
         send_lock_outcomes(gateway, results, omitting)
-    progressed = send_record_progress(gateway, reports) if reports else None
+    progressed = send_record_progress(gateway, reports, escape) if reports else None
     if timeouts:
         send_record_timeouts(gateway, timeouts)
     if unstarted:

@@ -84,7 +84,7 @@ def test_jobs_and_commands_work(run_project, names):
     follow_ups = jobs.pop("follow_up")
     worked = sorted((each for group in jobs.values() for each in group), key=lambda each: each["id"])
     user = ROLE if "assume_role" in names else database_of_this_run()["USER"]
-    text = r"é\u2026" if "latin1" in names else "é…"
+    text = r"\xe9\u2026" if "latin1" in names else "é…"
 
     assert len(worked) == 16
     for each in worked:
@@ -114,6 +114,14 @@ def test_a_stage_that_only_postgresql_rejects_is_escaped(run_project):
 @pytest.mark.slow
 def test_a_step_whose_result_the_encoding_lacks_is_not_repeated(run_project):
     assert run_project("persistent", module="rejected_step", encoding="LATIN1") == [["pay", "row"], ["ab", "é"]]
+
+
+@pytest.mark.slow
+@pytest.mark.expects_errors("job.dead")
+def test_an_unsupported_character_affects_only_its_own_outcome(run_project):
+    calls, stored, logged = run_project("persistent", module="rejected_result", encoding="LATIN1")
+
+    assert (calls, stored, logged) == (6, ["é", "é", "é", None, None, r"\u20ac"], [r"Paid 1 \u20ac"])
 
 
 def test_the_combinations_use_every_configuration():

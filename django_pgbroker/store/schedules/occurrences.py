@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
 from django_pgbroker.domain.schedules.planning import DueSchedule
 from django_pgbroker.store.arrays import array_of_datetimes, array_of_integers, array_of_numbers, array_of_texts
-from django_pgbroker.store.encoding import storable_text
+from django_pgbroker.store.encoding import choose_escape
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
@@ -156,11 +156,13 @@ def fail_schedules(gateway: CallerGateway, reasons: Sequence[tuple[int, str]]) -
 
     Return the number of consecutive failures by schedule ID.
     """
+    with gateway.connection.wrap_database_errors:
+        escape = choose_escape(gateway.connection.connection, (reason for _, reason in reasons))
     rows = gateway.fetch(
         "fail_schedules",
         {
             "ids": array_of_integers(schedule_id for schedule_id, _ in reasons),
-            "reasons": array_of_texts(storable_text(gateway.connection.connection, reason) for _, reason in reasons),
+            "reasons": array_of_texts(escape(reason) for _, reason in reasons),
         },
     )
     return dict(rows)

@@ -18,7 +18,7 @@ from django_pgbroker.domain.typed.serialization import decode_separately, encode
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.db.savepoints import limiting_savepoints
 from django_pgbroker.runtime.db.session_limits import atomic_without_timeout
-from django_pgbroker.store.encoding import storable_text
+from django_pgbroker.store.encoding import can_store
 from django_pgbroker.store.gateway import CallerGateway, autocommit
 from django_pgbroker.store.progress import CURSOR, SavedValue, find_steps, record_step
 from django_pgbroker.worker.handlers.link import JobLink
@@ -156,7 +156,9 @@ class StepStore:
         gateway = CallerGateway(self._database)
         with autocommit(gateway.connection):
             gateway.connection.ensure_connection()
-            if any(text and storable_text(gateway.connection.connection, text) != text for text in saved):
+            with gateway.connection.wrap_database_errors:
+                is_storable = can_store(gateway.connection.connection, saved)
+            if not is_storable:
                 raise InvalidPayload("value", "It contains characters that the database's encoding does not support.")
             is_large = len(saved.text) > SMALL_LIMIT_BYTES
             with limiting_savepoints(gateway), atomic_without_timeout(gateway) if is_large else nullcontext():
