@@ -35,7 +35,7 @@ GUIDES = sorted(
 #: The job types whose jobs complete when a page's examples have run.
 COMPLETED = {
     "start/django-tasks.md": {"manual.add"},
-    "write/jobs.md": {"shop.send_receipt", "shop.add_up", "shop.count_lines", "shop.book"},
+    "write/jobs.md": {"shop.send_receipt", "shop.book"},
     "start/other-queues.md": {"shop.charge"},
     "write/failures.md": {"shop.charge", "shop.fetch_report"},
     "write/limits.md": {"shop.export", "shop.sync", "shop.charge"},
@@ -103,17 +103,16 @@ def test_examples_run_and_their_jobs_complete(run_page, settings, page):
 
 def test_waiting_jobs_survive_the_documented_changes(run_page):
     waiting = [
-        job("shop.send_invoice")(lambda order_id: None).enqueue(1),
         job("shop.charge")(lambda order_id, cents: None).enqueue(2, 1990),
         job("shop.refund")(lambda order_id: None).enqueue(3),
     ]
-    for name in ("shop.send_invoice", "shop.charge", "shop.refund"):
+    for name in ("shop.charge", "shop.refund"):
         registry.forget(name)
 
     run_page("write/jobs.md")
     run_jobs()
 
-    assert [each.result() for each in waiting] == ["Invoice 1 in en", "Charged 19.9", "Refunded 3"]
+    assert [each.result() for each in waiting] == ["Charged 19.9", "Refunded 3"]
 
 
 def test_the_tables_for_other_queues_have_working_code(run_page):

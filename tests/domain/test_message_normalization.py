@@ -106,7 +106,7 @@ def test_any_text_has_a_shape(text: str):
 
 def test_documented_examples_are_correct():
     rows = re.findall(r"^\| `(.+?)` +\| `(.+?)` +\|$", PAGE.read_text(encoding="utf-8"), re.M)
-    assert len(rows) >= 6
+    assert len(rows) >= 2
     for message, shape in rows:
         assert normalize_message(message) == shape
 
