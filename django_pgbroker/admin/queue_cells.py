@@ -17,7 +17,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Job, Queue, Worker
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.broker_queues import BrokerQueue, find_broker_queue
-from django_pgbroker.operations.queries.overview import list_workers
+from django_pgbroker.operations.queries.overview import WorkerOverview, list_workers
 from django_pgbroker.operations.queries.queue_status import QueueStatus, read_queue_statuses
 from django_pgbroker.presenters.text import format_count
 
@@ -87,6 +87,9 @@ def find_other_database(queue: Queue) -> str | None:
     return None if alias == current_database() else alias
 
 
-def read_queue_cells(viewer: Viewer, queues: Sequence[Any]) -> list[QueueCells]:
-    workers = list_workers(queues[0]._state.db) if queues else []
+def read_queue_cells(
+    viewer: Viewer, queues: Sequence[Any], workers: Sequence[WorkerOverview] | None = None
+) -> list[QueueCells]:
+    if workers is None:
+        workers = list_workers(queues[0]._state.db) if queues else []
     return [QueueCells(viewer, status) for status in read_queue_statuses(queues, workers)]

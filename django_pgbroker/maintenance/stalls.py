@@ -3,8 +3,8 @@
 from functools import partial
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.alerts.rules import LONG_TASK_REMEDY
 from django_pgbroker.maintenance.base import OnDemandTask, TickResult
+from django_pgbroker.operations.problems.descriptions import advise, describe_long_task
 from django_pgbroker.operations.queries.long_tasks import list_long_tasks
 from django_pgbroker.operations.stalls.descriptions import describe_stall
 from django_pgbroker.operations.stalls.detection import Stall, record_check
@@ -45,13 +45,14 @@ class QuietStallMonitor(StallMonitor):
 
 def _report(gateway: Gateway, stall: Stall) -> partial[None]:
     """An error could make a log handler send an email besides the alert."""
-    text = describe_stall(gateway, stall)
-    message = f"{text.summarize()} {text.advise(gateway.alias)}"
+    problem = describe_stall(gateway, stall)
+    message = f"{problem.describe()} {advise([problem], gateway.alias)}"
     return partial(
         telemetry.warning, "queue.stalled", message, queue=stall.queue, job_type=stall.job_type, first=stall.id
     )
 
 
 def _report_long_task(gateway: Gateway, task: LongJob) -> partial[None]:
-    message = f"{task.job_type} has run for over an hour, and has no time limit. {LONG_TASK_REMEDY}"
+    problem = describe_long_task(task.job_type, task.id)
+    message = f"{problem.describe()} {problem.remedy}"
     return partial(telemetry.warning, "task.long", message, about=find_job_identity(gateway, task.id))

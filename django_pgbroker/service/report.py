@@ -20,7 +20,14 @@ from django_pgbroker.models import Limit
 from django_pgbroker.operations.databases import committing
 from django_pgbroker.operations.doctor.finding import Level
 from django_pgbroker.operations.doctor.schedules import compare_declared_schedules
-from django_pgbroker.operations.doctor.workers import find_unserved_queues, list_undeclared_types
+from django_pgbroker.operations.doctor.workers import list_queues_to_serve, list_undeclared_types
+from django_pgbroker.operations.problems.descriptions import (
+    advise_worker,
+    describe_unknown_type,
+    describe_unserved_queue,
+    list_some,
+    summarize,
+)
 from django_pgbroker.operations.schedules.health import lacks_scheduler
 from django_pgbroker.operations.schedules.occurrences import find_queues
 from django_pgbroker.operations.schedules.sync import list_declared, sync_edits
@@ -47,7 +54,7 @@ def report_job_types(options: WorkerOptions, write: Writer, *, is_verbose: bool)
     """Print and log the project's job types that the worker runs, and warn if the project has none."""
     names = sorted({registry.get(name).name for name in options.job_type_names() if not _is_internal(name)})
     if names:
-        text = f"Job types ({len(names):,}): {', '.join(names) if is_verbose else _list_some(names)}."
+        text = f"Job types ({len(names):,}): {', '.join(names) if is_verbose else list_some(names, _MAX_LISTED)}."
         if len(names) > _MAX_LISTED and not is_verbose:
             text += " Use -v 2 to list them all."
         write(textwrap.fill(text, 100, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False))
@@ -153,14 +160,14 @@ def _checking(
 
 def _check_queues(served: Mapping[str, Sequence[str]], database: str) -> None:
     if ALL_QUEUES not in (own := served.get(database, ())):
-        queues = find_unserved_queues(database, own, _list_scheduled_queues(database))
+        queues = list_queues_to_serve(database, own, _list_scheduled_queues(database))
         _warn_of_unserved(database, queues, ", or change --queues here")
 
 
 def _check_scheduled_queues(database: str) -> None:
     if scheduled := _list_scheduled_queues(database):
         _warn_of_unserved(
-            database, [name for name in find_unserved_queues(database, (), scheduled) if name in scheduled]
+            database, [name for name in list_queues_to_serve(database, (), scheduled) if name in scheduled]
         )
 
 
@@ -178,9 +185,8 @@ def _warn_of_unserved(database: str, queues: Sequence[str], alternative: str = "
     if queues:
         telemetry.warning(
             "worker.unserved_queues",
-            f"No running worker serves the {'queue' if len(queues) == 1 else 'queues'} {_list_some(queues)}. Run "
-            f"`manage.py pgbroker_worker --queues {','.join(queues[:_MAX_LISTED])}{_database_option(database)}`"
-            f"{alternative}.",
+            f"{summarize([describe_unserved_queue(name) for name in queues])} "
+            f"{advise_worker(queues[:_MAX_LISTED], database)}{alternative}.",
             queues=_Names(queues),
         )
 
@@ -191,11 +197,10 @@ def _database_option(database: str) -> str:
 
 def _check_job_types(database: str) -> None:
     if names := list_undeclared_types(database):
+        problems = [describe_unknown_type(name) for name in names]
         telemetry.warning(
             "worker.unknown_types",
-            f"Waiting jobs have {'a type' if len(names) == 1 else 'types'} that no running worker knows: "
-            f"{_list_some(names)}. Start a worker that has their code, or cancel the jobs. If you renamed a job type, "
-            "add the old name to `aliases` in @job.",
+            f"{summarize(problems)} {problems[0].remedy}",
             job_types=_Names(names),
             database=database,
         )
@@ -230,13 +235,8 @@ def _check_schedules(database: str) -> None:
         telemetry.warning("schedule.out_of_sync", f"{finding.summary} {finding.remedy}", database=database)
 
 
-def _list_some(names: Sequence[str]) -> str:
-    more = len(names) - _MAX_LISTED
-    return ", ".join(names[:_MAX_LISTED]) + (f" and {more:,} more" if more > 0 else "")
-
-
 class _Names(list[str]):
     """A log field that is shortened in the message and complete in structured logs."""
 
     def __str__(self) -> str:
-        return f"[{_list_some(self)}]"
+        return f"[{list_some(self, _MAX_LISTED)}]"

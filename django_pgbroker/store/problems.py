@@ -114,9 +114,13 @@ def measure_worker_absence(gateway: Gateway) -> tuple[float | None, datetime]:
     return seconds, now
 
 
-def find_unserved_queues(gateway: Gateway | CallerGateway) -> list[UnservedQueue]:
-    """Return the unpaused queues that have due jobs and no worker that takes them, ordered by name."""
-    params = {**_LOST_AFTER, "served": array_of_texts(list_served_queues(gateway)), "bound": MAX_DUE_JOBS}
+def find_unserved_queues(gateway: Gateway | CallerGateway, served: Iterable[str] | None = None) -> list[UnservedQueue]:
+    """Return the unpaused queues that have due jobs and no worker that takes them, ordered by name.
+
+    A caller that has already read the workers passes the queues to leave out as ``served``.
+    """
+    names = list_served_queues(gateway) if served is None else served
+    params = {**_LOST_AFTER, "served": array_of_texts(names), "bound": MAX_DUE_JOBS}
     return [UnservedQueue(*row) for row in gateway.fetch("find_unserved_queues", params)]
 
 

@@ -19,7 +19,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Job, Queue, StatMinute
 from django_pgbroker.operations.doctor.finding import CheckContext
 from django_pgbroker.operations.doctor.stuck_jobs import check_problems
-from django_pgbroker.operations.queries.problem_list import SHOWN
+from django_pgbroker.operations.problems.descriptions import SHOWN
 from tests import factories
 from tests.admin.pages import MODELS, detail_url, list_url
 from tests.messages import mentions

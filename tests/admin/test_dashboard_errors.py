@@ -48,12 +48,12 @@ def dead_ids(declare):
 
 def test_the_count_follows_a_redrive_without_waiting_for_maintenance(operator, dead_ids):
     [error] = errors(operator)
-    assert mentions(strip_tags(error.detail), 3)
+    assert mentions(strip_tags(f"{error.subject} {error.detail}"), 3)
     assert "<b>declined" not in operator.get(URL).text
 
     redrive_jobs(dead_ids[:1], actor="test")
     [error] = errors(operator)
-    assert mentions(strip_tags(error.detail), 2, 3)
+    assert mentions(strip_tags(f"{error.subject} {error.detail}"), 2, 3)
     assert len(operator.get(href(error.detail)).context["cl"].result_list) == 2
 
     redrive_jobs(dead_ids[1:], actor="test")
@@ -72,7 +72,7 @@ def test_an_old_error_comes_back_if_it_fails_again(operator, dead_ids):
     ErrorGroup.objects.update(first_seen_at=F("first_seen_at") - timedelta(days=3))
     run()
     [error] = errors(operator)
-    assert mentions(strip_tags(error.detail), 3, 6)
+    assert mentions(strip_tags(f"{error.subject} {error.detail}"), 3, 6)
 
 
 def test_an_error_without_dead_letters_is_shown_until_its_job_recovers(operator, declare):

@@ -12,7 +12,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.alerts import Alerter
 from django_pgbroker.operations.doctor.finding import CheckContext, Level
 from django_pgbroker.operations.doctor.runner import CHECKS, run_checks
-from django_pgbroker.operations.queries.overview import read_overview, unserved_queue_names
+from django_pgbroker.operations.queries.status import read_status
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.statistics import sample_queues
 from tests.factories import BreakerFactory
@@ -107,8 +107,7 @@ def test_status_and_doctor_show_the_queues_that_the_overview_calls_unserved(site
     assert "--queues exports" in finding.remedy
 
     sample_queues(gateway, 10, 0)
-    overview = read_overview()
-    assert unserved_queue_names(overview.queues, overview.workers) == {"exports"}
+    assert [name for name, each in read_status("default").statuses.items() if each.lacks_worker] == ["exports"]
 
 
 @pytest.mark.parametrize("is_known_elsewhere", [False, True])

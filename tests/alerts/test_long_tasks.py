@@ -4,7 +4,8 @@ import pytest
 
 from django_pgbroker.conf import MAX_TIMEOUT_SECONDS
 from django_pgbroker.maintenance.stalls import StallMonitor
-from django_pgbroker.operations.queries.problem_list import ProblemKind, read_problems
+from django_pgbroker.operations.problems.descriptions import ProblemKind
+from django_pgbroker.operations.queries.status import read_status
 from tests.messages import mentions
 from tests.store.jobs import JobRows
 
@@ -23,7 +24,7 @@ def start_job(site, rows, gateway):
 
 
 def listed_ids():
-    return [each.subject.pk for each in read_problems("default") if each.kind is ProblemKind.LONG_TASK]
+    return [each.sentence.pk for each in read_status("default").problems if each.kind is ProblemKind.LONG_TASK]
 
 
 def test_it_is_listed_and_raises_one_alert_and_one_log_record(site, gateway, start_job):

@@ -75,7 +75,7 @@ def test_late_schedule_is_a_warning_and_then_an_alarm(schedules, run_check, seco
     found = run_check("schedules")
     assert found.level is level
     if level is not Level.OK:
-        assert mentions(found.summary, 1, "nightly")
+        assert mentions(found.summary, "nightly")
         assert "pgbroker_scheduler" in found.remedy
         assert "--no-maintenance" in found.remedy
         assert found.figures["late"] == [

@@ -213,7 +213,7 @@ def test_schedule_summary_in_text_and_json(schedules):
     }  # fmt: skip
 
     schedules.set_clock(NOON + timedelta(minutes=3))
-    assert mentions(status(), "3 min", "pgbroker_doctor")
+    assert mentions(status().partition("Problems:")[2], "minutely", "pgbroker_schedules show")
 
 
 def test_the_help_explains_the_json():

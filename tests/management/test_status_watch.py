@@ -26,7 +26,7 @@ from rich.console import Console
 
 from django_pgbroker.management.output.status_board import StatusBoard, draw_bar, draw_sparkline, share_lines
 from django_pgbroker.models import Queue, StatMinute
-from django_pgbroker.operations.queries.status_board import read_board
+from django_pgbroker.operations.queries.status import read_board
 from tests import factories
 from tests.management.commands import MALICIOUS_TEXTS, FakeTerminal, has_control_characters
 from tests.management.processes import PROJECT, database_url
@@ -221,7 +221,7 @@ def test_rates_cover_the_current_and_previous_minute(monkeypatch):
     queue, kind = factories.QueueFactory(name="mail"), factories.JobTypeFactory()
     minute = timezone.now().replace(second=0, microsecond=0)
     monkeypatch.setattr(
-        "django_pgbroker.operations.queries.status_board.read_clock", lambda _using: minute + timedelta(seconds=15)
+        "django_pgbroker.operations.queries.status.read_clock", lambda _using: minute + timedelta(seconds=15)
     )
     for number, (outcome, jobs) in enumerate([(1, 600), (2, 60), (4, 999)]):
         for ago, share in ((1, jobs), (5, 10_000)):

@@ -126,7 +126,7 @@ def test_a_check_that_hangs_or_fails_does_not_hold_up_jobs(run, monkeypatch):
         has_run.set()
 
     monkeypatch.setattr(report, "_GRACE_SECONDS", 0)
-    monkeypatch.setattr(report, "find_unserved_queues", hang)
+    monkeypatch.setattr(report, "list_queues_to_serve", hang)
     handle = handler.enqueue()
 
     [record] = run("worker.check_failed", "--queues", "default")

@@ -42,7 +42,8 @@ from django.test import Client
 from django_pgbroker import JobHandle
 from django_pgbroker.models import Job, Worker
 from django_pgbroker.operations.doctor.runner import run_checks
-from django_pgbroker.operations.queries.overview import read_overview
+from django_pgbroker.conf import current_database
+from django_pgbroker.operations.queries.overview import list_queues
 from django_pgbroker.operations.queries.retention import plan_retention
 from shop.jobs import add, fail
 
@@ -55,7 +56,7 @@ waiting = add.using(queue="later").enqueue(a=3, b=4)
 
 assert JobHandle(handle.id).result() == 3, "a stored id"
 assert JobHandle(handle.id) == handle
-assert {queue.name for queue in read_overview().queues} == {"default", "later"}
+assert {queue.name for queue in list_queues(current_database())} == {"default", "later"}
 assert plan_retention().is_empty
 assert run_checks().findings
 assert Job.objects.get().pk == waiting.id

@@ -10,7 +10,8 @@ from django_pgbroker.domain.states import Outcome, OutcomeCause
 from django_pgbroker.maintenance.stalls import StallMonitor
 from django_pgbroker.operations.doctor.finding import CheckContext, Level
 from django_pgbroker.operations.doctor.runner import CHECKS
-from django_pgbroker.operations.queries.problem_list import ProblemKind, read_problems
+from django_pgbroker.operations.problems.descriptions import ProblemKind
+from django_pgbroker.operations.queries.status import read_status
 from django_pgbroker.operations.stalls.detection import list_stalls, record_check
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.statistics import sample_queues
@@ -78,7 +79,7 @@ def test_after_a_rollback_every_report_has_the_job_its_cause_and_what_waits(site
     assert cause["message"] in admin_client.get("/admin/django_pgbroker/").content.decode()
 
     site.rows.run("delete from pgbroker.job")
-    assert (read_problems("default"), site.check()) == ([], [])
+    assert (read_status("default").problems, site.check()) == ([], [])
     site.advance(minutes=3)
     assert ["Resolved" in each.subject for each in site.check()] == [True]
 
@@ -231,7 +232,7 @@ def test_staff_of_one_tenant_see_no_stall(site, rows, worker):
     site.configure({"TENANCY": True})
     for scope, is_shown in ((all_tenants(), True), (tenant("default"), False)):
         with scope:
-            assert any(each.kind is ProblemKind.STALLED_JOBS for each in read_problems("default")) == is_shown
+            assert any(each.kind is ProblemKind.STALLED_JOBS for each in read_status("default").problems) == is_shown
 
 
 def test_a_pool_between_two_batches_of_short_jobs_is_full():

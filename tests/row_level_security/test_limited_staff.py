@@ -265,13 +265,13 @@ def test_the_dashboard_shows_only_their_errors_and_overdue_jobs(data, roles):
     factories.JobFactory(running=True, tenant__name="globex", started_at=started, timeout_seconds=1)
 
     def problems(client):
-        return {each.kind: strip_tags(each.detail) for each in client.get(HOME).context["problems"]}
+        return {each.kind: strip_tags(each.subject) for each in client.get(HOME).context["problems"]}
 
     with roles.login("operator"):
-        assert mentions(problems(globex)["New error"], JOBS["globex"])
+        assert mentions(problems(globex)["Dead letters"], JOBS["globex"])
         assert ("Overdue" in problems(acme), "Overdue" in problems(globex)) == (False, True)
         post(acme, f"{list_url('deadletter')}redrive/")
-        assert ("New error" in problems(acme), "New error" in problems(globex)) == (False, True)
+        assert ("Dead letters" in problems(acme), "Dead letters" in problems(globex)) == (False, True)
 
 
 def test_the_history_forecast_needs_all_tenants(roles, data):

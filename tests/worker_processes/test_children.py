@@ -7,7 +7,8 @@ import pytest
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Execution, Job, Worker
-from django_pgbroker.operations.queries.overview import list_unknown_types
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.store.unknown_types import find_unknown_types
 from tests.maintenance.waiting import wait_until
 from tests.worker_processes.processes import ManageProcess, database_of_this_run
 
@@ -114,7 +115,7 @@ def is_untouched(job_id):
 
 
 def unknown_types():
-    return [each.name for each in list_unknown_types("default", 100)]
+    return [each.name for each in find_unknown_types(open_caller_gateway("default"), 100)]
 
 
 # Modules

@@ -1,19 +1,37 @@
 """Format the problems at the top of the dashboard."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from django.utils.html import format_html_join
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.admin.access import Viewer
 from django_pgbroker.admin.display import shorten
-from django_pgbroker.operations.queries.activity import Latency
-from django_pgbroker.operations.queries.problem_list import Link, ProblemKind, list_problems
-from django_pgbroker.operations.queries.queue_status import QueueStatus
+from django_pgbroker.conf import current_database
+from django_pgbroker.domain.validation import write_fingerprint
+from django_pgbroker.models import DeadLetter
+from django_pgbroker.operations.problems.descriptions import Problem, ProblemKind
+
+#: The text and colour of each kind's badge.
+_BADGES = {
+    ProblemKind.NO_WORKER: (_("No worker"), "failed"),
+    ProblemKind.UNKNOWN_TYPE: (_("Unknown type"), "failed"),
+    ProblemKind.STALLED_JOBS: (_("Stalled"), "failed"),
+    ProblemKind.OVERDUE_JOBS: (_("Overdue"), "failed"),
+    ProblemKind.LONG_TASK: (_("Long task"), "paused"),
+    ProblemKind.PAUSED_QUEUE: (_("Paused queue"), "paused"),
+    ProblemKind.SLOW_QUEUE: (_("Slow queue"), "paused"),
+    ProblemKind.OPEN_BREAKER: (_("Open breaker"), "open"),
+    ProblemKind.QUARANTINED_TYPE: (_("Quarantined"), "quarantined"),
+    ProblemKind.DEAD_LETTERS: (_("Dead letters"), "failed"),
+    ProblemKind.FAILING_JOBS: (_("Retrying"), "paused"),
+    ProblemKind.LATE_SCHEDULE: (_("Late schedule"), "failed"),
+}
 
 
 class Row(NamedTuple):
-    """``subject`` is a link. ``command`` is only set if the admin can't solve the problem."""
+    """``subject`` is the sentence, as a link. ``command`` is only set if the admin can't solve the problem."""
 
     kind: str
     tone: str
@@ -22,19 +40,18 @@ class Row(NamedTuple):
     command: str
 
 
-def find_problems(viewer: Viewer, queues: Sequence[QueueStatus], latencies: Mapping[str, Latency]) -> list[Row]:
-    def show(part: str | Link, kind: ProblemKind) -> str:
-        if isinstance(part, Link):
-            return viewer.link(shorten(part.text, 90), part.model, part.pk, **part.filters)
-        return part if kind is ProblemKind.STALLED_JOBS else shorten(part)
+def format_problem(viewer: Viewer, problem: Problem) -> Row:
+    (label, tone), sentence = _BADGES[problem.kind], problem.sentence
+    return Row(
+        str(label),
+        tone,
+        viewer.link(shorten(sentence.text, 300), sentence.model, sentence.pk, **sentence.filters),
+        format_html_join(" · ", "{}", zip(_list_details(viewer, problem))),
+        f"manage.py {problem.command_in(current_database())}" if problem.kind is ProblemKind.NO_WORKER else "",
+    )
 
-    return [
-        Row(
-            each.label,
-            each.tone,
-            show(each.subject, each.kind),
-            format_html_join(" · ", "{}", [(show(part, each.kind),) for part in each.details if part]),
-            f"manage.py {each.command}" if each.kind is ProblemKind.NO_WORKER else "",
-        )
-        for each in list_problems(viewer.rows, queues, latencies)
-    ]
+
+def _list_details(viewer: Viewer, problem: Problem) -> Iterator[str]:
+    yield from problem.details if problem.kind is ProblemKind.STALLED_JOBS else map(shorten, problem.details)
+    if problem.kind is ProblemKind.DEAD_LETTERS and problem.sentence.pk and viewer.can_view(DeadLetter):
+        yield viewer.link(_("View jobs"), DeadLetter, fingerprint=write_fingerprint(problem.sentence.pk))

@@ -14,7 +14,7 @@ from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.access import Viewer, find_indexed_tenant
 from django_pgbroker.admin.dashboard.charts import build_charts
-from django_pgbroker.admin.dashboard.problems import find_problems
+from django_pgbroker.admin.dashboard.problems import format_problem
 from django_pgbroker.admin.databases import read_from_replica
 from django_pgbroker.admin.navigation import NAVIGATION_MEDIA, main_pages, theme_media
 from django_pgbroker.admin.queue_cells import read_queue_cells
@@ -25,8 +25,10 @@ from django_pgbroker.domain.formatting import describe_bytes, describe_seconds
 from django_pgbroker.models import ArchivedJob, Breaker, DeadLetter, ErrorGroup, Execution, Job, Queue, Schedule
 from django_pgbroker.models.managers import in_tenant, replica_alias
 from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.operations.problems.detection import list_problems
 from django_pgbroker.operations.queries.activity import Latency, read_activity, read_latencies
 from django_pgbroker.operations.queries.history_size import read_forecast
+from django_pgbroker.operations.queries.overview import list_workers
 from django_pgbroker.operations.queries.queue_status import DEPTH_STATES, Depth, with_status
 from django_pgbroker.tenancy import active_scope, is_limited
 
@@ -52,8 +54,10 @@ def show_dashboard(request: HttpRequest, site: AdminSite, response: TemplateResp
         response.template_name, response.context_data = "django_pgbroker/admin/dashboard_history.html", _history()
         return
     queues = list(with_status(viewer.rows(Queue)).order_by("name"))
-    cells = read_queue_cells(viewer, queues)
+    workers = list_workers(queues[0]._state.db) if queues else None
+    cells = read_queue_cells(viewer, queues, workers)
     latencies = read_latencies(queues[0]._state.db) if queues else {}
+    problems = list_problems(viewer.rows, [each.status for each in cells], workers, latencies)
     response.context_data = {
         **(response.context_data or {}),
         "title": _("Dashboard"),
@@ -64,7 +68,7 @@ def show_dashboard(request: HttpRequest, site: AdminSite, response: TemplateResp
         "tenants": ", ".join(active_scope.get().names) if is_limited() else "",
         "replica": replica_alias.get(),
         "search_url": viewer.url(Job),
-        "problems": find_problems(viewer, [each.status for each in cells], latencies),
+        "problems": [format_problem(viewer, each) for each in problems],
         "sees_all_problems": all(map(viewer.can_view, (Job, Queue, Breaker, ErrorGroup, Schedule))),
         "dead_letters": _link_dead_letters(viewer),
         "sees_history": sees_history,

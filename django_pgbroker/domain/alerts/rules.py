@@ -19,14 +19,9 @@ NEW_FOR = timedelta(hours=24)
 
 #: A job that shutdowns have interrupted this often probably takes longer than a worker's process lives.
 MANY_INTERRUPTIONS = 3
-INTERRUPTIONS_REMEDY = (
-    "Restart workers less often, raise DRAIN_SECONDS, or make the job resumable. With WORKER_IN_PROCESS, remove the "
-    "web server's --max-requests, or run `manage.py pgbroker_worker` instead."
-)
 
 #: A task without a time limit is reported when it has run for this long.
 LONG_AFTER = timedelta(hours=1)
-LONG_TASK_REMEDY = "If it hangs, cancel it. If it needs this long, give it a time limit."
 
 
 class AlertKind(StrEnum):

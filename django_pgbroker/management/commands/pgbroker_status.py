@@ -2,7 +2,7 @@
 
 import json
 from argparse import ArgumentTypeError, Namespace
-from collections.abc import Iterable, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
 
@@ -13,30 +13,28 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.formatting import counted, describe_age, describe_seconds, short_class_name
 from django_pgbroker.domain.text import make_printable
-from django_pgbroker.domain.worker_status import WorkerStatus, describe_queues
+from django_pgbroker.domain.worker_status import describe_queues
 from django_pgbroker.management.base import DatabaseCommand, add_database_option
 from django_pgbroker.management.errors import describe_database_error
 from django_pgbroker.management.output.text import align_columns, format_time
 from django_pgbroker.operations.broker_queues import find_broker_queue
-from django_pgbroker.operations.queries.activity import Latency, read_latencies
-from django_pgbroker.operations.queries.overview import (
-    STALE_AFTER_SECONDS,
-    UNKNOWN_TYPES_BATCH,
-    Overview,
-    QueueOverview,
-    describe_count,
-    read_overview,
-    served_queue_names,
-)
-from django_pgbroker.operations.queries.problem_list import Problem, read_problems
-from django_pgbroker.operations.queries.problems import (
+from django_pgbroker.operations.problems.descriptions import Problem, advise, describe_no_workers
+from django_pgbroker.operations.problems.detection import (
     NewDeadLetterSummary,
     describe_new_dead_letters,
     list_new_dead_letters,
-    list_unserved_queues,
 )
+from django_pgbroker.operations.queries.activity import Latency
+from django_pgbroker.operations.queries.overview import (
+    STALE_AFTER_SECONDS,
+    UNKNOWN_TYPES_BATCH,
+    QueueOverview,
+    count_live_workers,
+    describe_count,
+)
+from django_pgbroker.operations.queries.queue_status import QueueStatus
+from django_pgbroker.operations.queries.status import Status, encode_status, list_quarantined_errors, read_status
 from django_pgbroker.operations.schedules.health import ScheduleHealth, read_schedule_health
-from django_pgbroker.operations.schedules.overview import LATE_AFTER
 
 #: The default refresh interval of ``--watch``.
 _WATCH_SECONDS = 2.0
@@ -109,23 +107,20 @@ class Command(DatabaseCommand):
             if options["watch"] is not None:
                 self._watch(database, options["watch"], as_json=options["json"])
                 return
-            overview, schedules = read_overview(database), read_schedule_health(database)
-            latencies, problems = read_latencies(database), read_problems(database, UNKNOWN_TYPES_BATCH)
-            unserved, dead_letters = list_unserved_queues(database), list_new_dead_letters(database)
+            status, schedules = read_status(database, UNKNOWN_TYPES_BATCH), read_schedule_health(database)
+            dead_letters = list_new_dead_letters(database)
+            if options["json"]:
+                more = {"schedules": asdict(schedules), "new_dead_letters": [asdict(each) for each in dead_letters]}
+                text = json.dumps(encode_status(status, database) | more, indent=2, default=str)
+            else:
+                lines = [*_queue_lines(status), "", *_worker_lines(status, database), *_quarantine_lines(database)]
+                lines += _dead_letter_lines(dead_letters) + _latency_lines(status.latencies)
+                text = "\n".join(lines + _schedule_lines(schedules) + _problem_lines(status.problems, database))
         except ConfigurationError as error:
             raise CommandError(str(error)) from error
         except DatabaseError as error:
             raise CommandError(describe_database_error(database, error)) from error
-        if options["json"]:
-            objectives = {name: asdict(each) for name, each in latencies.items()}
-            status = _as_json(overview) | {"schedules": asdict(schedules), "latency_objectives": objectives}
-            status["problems"] = [each.as_json() for each in problems]
-            status["unserved_queues"] = [asdict(each) for each in unserved]
-            status["new_dead_letters"] = [asdict(each) for each in dead_letters]
-            self.stdout.write(json.dumps(status, indent=2, default=str))
-        else:
-            lines = _as_lines(overview) + _dead_letter_lines(dead_letters) + _latency_lines(latencies)
-            self.stdout.write("\n".join(lines + _schedule_lines(schedules) + _problem_lines(problems)))
+        self.stdout.write(text)
 
     def _watch(self, database: str, seconds: float, *, as_json: bool) -> None:
         if as_json or not self.stdout.isatty():
@@ -149,32 +144,14 @@ def _read_interval(text: str) -> float:
     return seconds
 
 
-def _as_json(overview: Overview) -> dict[str, Any]:
-    return {
-        "queues": [asdict(queue) | _queue_flags(queue) for queue in overview.queues],
-        "workers": [asdict(worker) for worker in overview.workers],
-        "unknown_types": [unknown._asdict() for unknown in overview.unknown_types],
-        "tripped_breakers": list(overview.tripped_breakers),
-        "quarantined_types": list(overview.quarantined_types),
-        "quarantined_errors": list(overview.quarantined_errors),
-    }
+def _quarantine_lines(database: str) -> list[str]:
+    errors = list_quarantined_errors(database)
+    return ["", f"Quarantined errors (pgbroker_errors): {', '.join(errors)}"] if errors else []
 
 
-def _queue_flags(queue: QueueOverview) -> dict[str, bool]:
-    return {"is_stale": queue.is_stale, "is_paused": queue.is_paused}
-
-
-def _as_lines(overview: Overview) -> list[str]:
-    lines = _queue_lines(overview)
-    lines += ["", *_worker_lines(overview)]
-    if overview.quarantined_errors:
-        lines += ["", f"Quarantined errors (pgbroker_errors): {_join_names(overview.quarantined_errors)}"]
-    return lines
-
-
-def _problem_lines(problems: Sequence[Problem]) -> list[str]:
-    lines = [line for each in problems for line in (f"  {each.describe()}", f"    -> manage.py {each.command}")]
-    return ["", "Problems:", *map(make_printable, lines)] if problems else []
+def _problem_lines(problems: Sequence[Problem], database: str) -> list[str]:
+    pairs = [(f"  {each.describe()}", f"    -> manage.py {each.command_in(database)}") for each in problems]
+    return ["", "Problems:", *(make_printable(line) for pair in pairs for line in pair)] if problems else []
 
 
 def _dead_letter_lines(found: Sequence[NewDeadLetterSummary]) -> list[str]:
@@ -191,7 +168,7 @@ def _dead_letter_lines(found: Sequence[NewDeadLetterSummary]) -> list[str]:
     ]
 
 
-def _latency_lines(latencies: dict[str, Latency]) -> list[str]:
+def _latency_lines(latencies: Mapping[str, Latency]) -> list[str]:
     head = ("queue", "latency objective", "burn rate (5 min)", "burn rate (1 h)")
     rows = [
         (name, describe_seconds(each.objective_seconds), f"{each.burn_rate_5m:.1f}", f"{each.burn_rate_1h:.1f}")
@@ -205,10 +182,6 @@ def _schedule_lines(health: ScheduleHealth) -> list[str]:
         return []
     counts = ", ".join(f"{count:,} {status}" for status, count in health.standings.items() if count)
     lines = ["", f"Schedules (pgbroker_schedules): {counts}."]
-    if health.late_seconds > LATE_AFTER.total_seconds():
-        lines.append(
-            f"Warning: A schedule is {describe_seconds(health.late_seconds)} overdue. Run `manage.py pgbroker_doctor`."
-        )
     lines.append(
         f"Occurrences: {health.made:,} enqueued, {health.missed:,} missed, {health.skipped:,} skipped, "
         f"{counted(health.conflicts, 'duplicate')}, {counted(health.failures, 'failed attempt')}."
@@ -222,17 +195,12 @@ def _schedule_lines(health: ScheduleHealth) -> list[str]:
     return lines
 
 
-def _join_names(names: Iterable[str]) -> str:
-    return make_printable(", ".join(names))
-
-
-def _queue_lines(overview: Overview) -> list[str]:
-    if not overview.queues:
+def _queue_lines(status: Status) -> list[str]:
+    if not status.queues:
         return ["No queues yet. Enqueue a job, or declare a queue in settings.PGBROKER."]
     head = ("queue", "oldest pending", "pending", "running", "scheduled", "parked", "blocked", "sampled", "status")
-    served = served_queue_names(overview.workers)
-    lines = align_columns(head, [_queue_row(queue, is_served=queue.name in served) for queue in overview.queues])
-    if any(queue.is_stale for queue in overview.queues):
+    lines = align_columns(head, [_queue_row(queue, status.statuses[queue.name]) for queue in status.queues])
+    if any(queue.is_stale for queue in status.queues):
         lines.append(
             f"Warning: Counts marked * are missing or more than {STALE_AFTER_SECONDS:.0f} s old. Is a worker or "
             "pgbroker_reaper running?"
@@ -240,12 +208,12 @@ def _queue_lines(overview: Overview) -> list[str]:
     return lines
 
 
-def _queue_row(queue: QueueOverview, *, is_served: bool) -> tuple[str, ...]:
+def _queue_row(queue: QueueOverview, current: QueueStatus) -> tuple[str, ...]:
     depths = (queue.pending, queue.running, queue.scheduled, queue.parked, queue.blocked)
     oldest, sampled = queue.oldest_pending_seconds, queue.sampled_seconds_ago
     on_broker = find_broker_queue(queue.name)
-    unserved = "no worker" if queue.has_jobs or on_broker else "unused"
-    status = _describe_pause(queue) if is_served or queue.is_paused else unserved
+    unserved = "no worker" if current.has_jobs or on_broker else "unused"
+    status = _describe_pause(queue) if current.workers or queue.is_paused else unserved
     return (
         queue.name,
         "-" if oldest is None else describe_seconds(oldest),
@@ -264,12 +232,10 @@ def _describe_pause(queue: QueueOverview) -> str:
     return f"paused{who}{until}{why}"
 
 
-def _worker_lines(overview: Overview) -> list[str]:
-    if not any(worker.presence is not WorkerStatus.LOST for worker in overview.workers):
-        lines = ["No workers are running. Start one with `manage.py pgbroker_worker`."]
-    else:
-        lines = []
-    if overview.workers:
+def _worker_lines(status: Status, database: str) -> list[str]:
+    problem = describe_no_workers()
+    lines = [] if count_live_workers(status.workers) else [f"{problem.describe()} {advise([problem], database)}"]
+    if status.workers:
         rows = [
             (
                 str(worker.id),
@@ -281,7 +247,7 @@ def _worker_lines(overview: Overview) -> list[str]:
                 f"{worker.hostname}:{worker.process_id}",
                 describe_seconds(worker.started_seconds_ago),
             )
-            for worker in overview.workers
+            for worker in status.workers
         ]
         lines += align_columns(("id", "worker", "status", "heartbeat", "running", "queues", "process", "uptime"), rows)
     return lines

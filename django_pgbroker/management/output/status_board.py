@@ -17,13 +17,9 @@ from rich.text import Text
 from django_pgbroker.domain.formatting import describe_age, describe_seconds
 from django_pgbroker.domain.text import make_printable
 from django_pgbroker.domain.worker_status import WorkerStatus, describe_queues
-from django_pgbroker.operations.queries.overview import (
-    QueueOverview,
-    WorkerOverview,
-    describe_count,
-    unserved_queue_names,
-)
-from django_pgbroker.operations.queries.status_board import Board, Rate, read_board
+from django_pgbroker.operations.problems.descriptions import describe_no_workers
+from django_pgbroker.operations.queries.overview import QueueOverview, WorkerOverview, describe_count
+from django_pgbroker.operations.queries.status import Board, Rate, read_board
 
 _EIGHTHS = " ▏▎▍▌▋▊▉█"
 _LEVELS = "▁▂▃▄▅▆▇█"
@@ -94,7 +90,7 @@ class StatusBoard:
 
     def _read(self) -> Board:
         board = read_board(self._database)
-        for queue in board.queues:
+        for queue in board.status.queues:
             self._depths[queue.name].append(queue.pending)
         return board
 
@@ -112,8 +108,8 @@ class StatusBoard:
 
     def draw(self, board: Board) -> RenderableType:
         """Return the whole dashboard, sized to fit the terminal."""
-        queues, workers, dead = board.queues, board.workers, board.dead_letters
-        problems = board.problems[: max(self._console.height - _FRAME_LINES - 3, 0) // 3]
+        queues, workers, dead = board.status.queues, board.status.workers, board.dead_letters
+        problems = board.status.problems[: max(self._console.height - _FRAME_LINES - 3, 0) // 3]
         lines = max(self._console.height - _FRAME_LINES - len(problems), 3)
         queue_lines, worker_lines, dead_lines = share_lines(lines, [len(queues), len(workers), len(dead)])
         return Group(
@@ -140,14 +136,14 @@ class StatusBoard:
         return grid
 
     def _draw_queues(self, board: Board, lines: int) -> Table:
-        queues = board.queues
+        queues = board.status.queues
         maximum = max((queue.pending or 0 for queue in queues), default=0)
         table = _make_table(
             "queue", "pending:", "", "trend", "running:", "later:", "oldest:", "done/s:", wide_columns=(0,)
         )
-        unserved = unserved_queue_names(queues, board.workers)
         for queue in queues[:lines]:
-            mark = "paused" if queue.is_paused else "no worker" if queue.name in unserved else ""
+            lacks_worker = board.status.statuses[queue.name].lacks_worker
+            mark = "paused" if queue.is_paused else "no worker" if lacks_worker else ""
             table.add_row(*self._queue_cells(queue, maximum, board.rates.get(queue.name, Rate()), mark))
         _add_caption(table, len(queues) - lines, "No queues yet." if not queues else "")
         return table
@@ -172,11 +168,11 @@ class StatusBoard:
         ]
 
     def _draw_workers(self, board: Board, lines: int) -> Table:
-        workers = board.workers
+        workers = board.status.workers
         table = _make_table("worker", "status", "running:", "", "heartbeat:", "queues", wide_columns=(0, 5))
         for worker in workers[:lines]:
             table.add_row(*self._worker_cells(worker))
-        _add_caption(table, len(workers) - lines, "No workers are running." if not workers else "")
+        _add_caption(table, len(workers) - lines, describe_no_workers().describe() if not workers else "")
         return table
 
     def _worker_cells(self, worker: WorkerOverview) -> list[Text]:
@@ -206,7 +202,7 @@ class StatusBoard:
             duration = describe_seconds(time.monotonic() - self._outage.since)
             text = f"Database unreachable for {duration}; data is stale. {self._outage.error}"
             yield Text(text, "bold red", no_wrap=True, overflow="ellipsis")
-        elif any(queue.is_stale for queue in board.queues):
+        elif any(queue.is_stale for queue in board.status.queues):
             text = "Counts marked * are stale. Is a worker or pgbroker_reaper running?"
             yield Text(text, "magenta", no_wrap=True, overflow="ellipsis")
 

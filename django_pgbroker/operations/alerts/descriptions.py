@@ -1,31 +1,24 @@
 """Describe alerts: what happened, where to look and what to do. Error texts are read now, after any erasure."""
 
 import shlex
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from django.utils.text import capfirst
+
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.alerts.rules import (
-    CONDITIONS,
-    INTERRUPTIONS_REMEDY,
-    LONG_TASK_REMEDY,
-    Alert,
-    AlertKind,
-    Incident,
-)
-from django_pgbroker.domain.formatting import counted, describe_bytes, describe_seconds, short_class_name
+from django_pgbroker.domain.alerts.rules import CONDITIONS, Alert, AlertKind, Incident
+from django_pgbroker.domain.formatting import counted, describe_bytes, describe_seconds
 from django_pgbroker.domain.text import abridge
 from django_pgbroker.domain.validation import write_fingerprint
-from django_pgbroker.operations.queries.activity import ERROR_BUDGET
+from django_pgbroker.operations.problems import descriptions
+from django_pgbroker.operations.problems.descriptions import SHOWN, Problem, format_capped, list_some, name_error
 from django_pgbroker.operations.queries.history_size import Cause, Forecast
 from django_pgbroker.operations.stalls.descriptions import describe_stall
 from django_pgbroker.operations.stalls.detection import Stall
 from django_pgbroker.store import problems
 from django_pgbroker.store.gateway import Gateway
-
-#: The number of alerts of one kind that a message describes, and the number of names in a list.
-_SHOWN = 5
 
 _MAX_ERROR_LENGTH = 500
 
@@ -67,7 +60,7 @@ def describe_alerts(gateway: Gateway, alerts: Sequence[Alert]) -> Report:
         for alert in sorted(
             (each for each in alerts if each.kind == kind), key=lambda each: -each.details.get("jobs", 0)
         ):
-            if shown == _SHOWN:
+            if shown == SHOWN:
                 omitted += 1
             elif section := _DESCRIBERS[kind](gateway, alert):
                 shown += 1
@@ -82,50 +75,36 @@ def describe_test() -> Report:
     return Report(get_settings().database, [section])
 
 
+def _to_section(problem: Problem, *facts: str, step: str, more_steps: Sequence[tuple[str, str]] = ()) -> Section:
+    """``step`` is the instruction for the problem's command."""
+    page = Page(str(problem.sentence.model._meta.model_name), problem.sentence.pk)
+    lines = [f"{capfirst(each).removesuffix('.')}." for each in problem.details] + [*facts, problem.remedy]
+    return Section(problem.sentence.text, list(filter(None, lines)), page, [(step, problem.command), *more_steps])
+
+
 def _describe_no_workers(_gateway: Gateway, alert: Alert) -> Section:
     seconds = alert.details["seconds"]
-    last_seen = (
-        "No worker has run recently." if seconds is None else f"The last one stopped {describe_seconds(seconds)} ago."
-    )
-    return Section(
-        "No workers are running",
-        [last_seen],
-        Page("worker"),
-        [("Check the logs of your worker service, or start a worker", "pgbroker_worker")],
+    return _to_section(
+        descriptions.describe_no_workers(),
+        "No worker has run recently." if seconds is None else f"The last one stopped {describe_seconds(seconds)} ago.",
+        step="Check the logs of your worker service, or start a worker",
     )
 
 
 def _describe_unserved_queue(_gateway: Gateway, alert: Alert) -> Section:
     queue = problems.UnservedQueue(**alert.details)
-    jobs = _count(queue.jobs, problems.MAX_DUE_JOBS, "job")
-    return Section(
-        f"No worker serves the queue {queue.name}",
-        [
-            f"Waiting: {jobs}, for up to {describe_seconds(queue.wait_seconds)}",
-            f"Job types: {_list(queue.job_types)}",
-        ],
-        Page("queue", queue.id),
-        [("Start a worker for this queue", f"pgbroker_worker --queues {shlex.quote(queue.name)}")],
-    )
+    problem = descriptions.describe_waiting_queue(queue)
+    return _to_section(problem, f"Job types: {list_some(queue.job_types)}", step="Start a worker for this queue")
 
 
 def _describe_unknown_type(_gateway: Gateway, alert: Alert) -> Section:
-    name, queue = alert.details["job_type"], alert.details.get("queue")
-    return Section(
-        f"No worker runs the job type {name}" + (f" in the queue {queue}" if queue else ""),
-        [
-            f"Waiting: at least {counted(alert.details['jobs'], 'job')}",
-            "Deploy workers that define this job type and don't exclude it with --types or --exclude-types. If you "
-            "renamed it, add the old name to `aliases` in @job.",
-        ],
-        Page("job"),
-        [("List the jobs", f"pgbroker_jobs list --type {shlex.quote(name)}")],
-    )
+    details = alert.details
+    problem = descriptions.describe_unknown_type(details["job_type"], details["jobs"], details.get("queue"))
+    return _to_section(problem, step="List the jobs")
 
 
 def _describe_stalled_jobs(gateway: Gateway, alert: Alert) -> Section:
-    text = describe_stall(gateway, stall := Stall(**alert.details))
-    return Section(f"No worker starts {text.subject}", text.facts, Page("job", stall.id), [("Next", text.command)])
+    return _to_section(describe_stall(gateway, Stall(**alert.details)), step="Next")
 
 
 def _describe_dead_letters(gateway: Gateway, alert: Alert) -> Section | None:
@@ -135,28 +114,32 @@ def _describe_dead_letters(gateway: Gateway, alert: Alert) -> Section | None:
     group = problems.describe_error_group(gateway, details["fingerprint"], datetime.fromisoformat(details["since"]))
     if group is None:
         return None
-    cause = _name_error(group.error_class, group.job_types)
+    problem = descriptions.describe_error(
+        details["fingerprint"], group.error_class, group.job_types, group.jobs or details["jobs"]
+    )
+    title = problem.sentence.text
     facts = [f"Dead letters with this error: {group.jobs:,} so far. Any more will be reported in an hourly digest."]
     if not group.jobs:
-        title = f"{_count(details['jobs'], problems.MAX_DEAD_LETTERS, 'dead letter')}: {cause}"
         facts = ["They were redriven or discarded before the alert was sent."]
     elif details["is_digest"]:
-        title = f"{_count(details['jobs'], problems.MAX_DEAD_LETTERS, 'more dead letter')}: {cause}"
-    else:
-        title = f"{counted(group.jobs, 'dead letter')}: {cause}" + (" is back" if details["is_return"] else "")
+        more = format_capped(details["jobs"], problems.MAX_DEAD_LETTERS)
+        noun = "dead letter" if details["jobs"] == 1 else "dead letters"
+        title = f"{more} more {noun}: {name_error(group.error_class, group.job_types)}"
+    elif details["is_return"]:
+        title += " is back"
     if group.jobs:
-        facts += [f"Job types: {_list(group.job_types)}", f"Queues: {_list(group.queues)}"]
+        facts += [f"Job types: {list_some(group.job_types)}", f"Queues: {list_some(group.queues)}"]
     traceback = None
     if group.first_job_id and (failure := problems.describe_dead_letter(gateway, group.first_job_id)):
         facts += _describe_failure(group.first_job_id, failure)
         traceback = failure.traceback
     fingerprint = write_fingerprint(details["fingerprint"])
     steps = [
-        ("Show the error", f"pgbroker_errors show {fingerprint}"),
         ("After you have fixed the cause, run the jobs again", f"pgbroker_errors redrive {fingerprint}"),
         ("To stop these alerts", f"pgbroker_errors mute {fingerprint}"),
     ]
-    return Section(title, facts, Page("errorgroup", details["fingerprint"]), steps, traceback)
+    section = _to_section(problem, *facts, step="Show the error", more_steps=steps)
+    return section._replace(title=title, traceback=traceback)
 
 
 def _describe_dead_letters_without_error(gateway: Gateway, alert: Alert) -> Section:
@@ -187,21 +170,13 @@ def _describe_failing_jobs(gateway: Gateway, alert: Alert) -> Section | None:
     facts = [
         f"At least {counted(details['jobs'], 'job is', 'jobs are')} being retried with this error.",
         f"Job {details['id']} first failed at {_format_time(datetime.fromisoformat(details['since']))}.{attempts}",
-        f"Job types: {_list(found.job_types)}",
-        f"Queues: {_list(found.queues)}",
+        f"Job types: {list_some(found.job_types)}",
+        f"Queues: {list_some(found.queues)}",
         _quote_error(found.error_class, found.message),
     ]
-    fingerprint = write_fingerprint(details["error"])
-    steps = [
-        ("Show the error", f"pgbroker_errors show {fingerprint}"),
-        ("To stop these alerts", f"pgbroker_errors mute {fingerprint}"),
-    ]
-    title = f"Jobs keep failing: {_name_error(found.error_class, found.job_types)}"
-    return Section(title, facts, Page("errorgroup", details["error"]), steps, found.traceback)
-
-
-def _name_error(error_class: str, job_types: Sequence[str]) -> str:
-    return short_class_name(error_class) + (f" in {_list(job_types, 2)}" if job_types else "")
+    problem = descriptions.describe_error(details["error"], found.error_class, found.job_types)
+    mute = ("To stop these alerts", f"pgbroker_errors mute {write_fingerprint(details['error'])}")
+    return _to_section(problem, *facts, step="Show the error", more_steps=[mute])._replace(traceback=found.traceback)
 
 
 def _quote_error(error_class: str | None, message: str | None) -> str:
@@ -219,7 +194,7 @@ def _describe_resolved(gateway: Gateway, stored: Alert) -> Section | None:
     if alert.fingerprint:
         if (found := problems.describe_retries(gateway, alert.fingerprint, 0)) is None:
             return None
-        title, page = _name_error(found.error_class, found.job_types), Page("errorgroup", alert.fingerprint)
+        title, page = name_error(found.error_class, found.job_types), Page("errorgroup", alert.fingerprint)
         facts.append("No job keeps failing with this error, and none of the reported dead letters is left.")
     elif alert.kind in _DESCRIBERS and (section := _DESCRIBERS[alert.kind](gateway, alert)):
         title, page = section.title, section.page
@@ -229,37 +204,21 @@ def _describe_resolved(gateway: Gateway, stored: Alert) -> Section | None:
 
 
 def _describe_interrupted_jobs(_gateway: Gateway, alert: Alert) -> Section:
-    job_id, times = alert.details["id"], alert.details["times"]
-    return Section(
-        f"Worker shutdowns keep interrupting {alert.subject}",
-        [f"Job {job_id} was interrupted and requeued {times:,} times.", INTERRUPTIONS_REMEDY],
-        Page("job", job_id),
-        [("Show its attempts", f"pgbroker_jobs show {job_id}")],
-    )
+    problem = descriptions.describe_interrupted_job(alert.subject, alert.details["id"], alert.details["times"])
+    return _to_section(problem, step="Show its attempts")
 
 
 def _describe_long_task(_gateway: Gateway, alert: Alert) -> Section:
-    job_id = alert.details["id"]
-    return Section(
-        f"{alert.subject} has run for over an hour",
-        [f"Job {job_id} has no time limit, so nothing will stop it.", LONG_TASK_REMEDY],
-        Page("job", job_id),
-        [("Show it", f"pgbroker_jobs show {job_id}")],
-    )
+    return _to_section(descriptions.describe_long_task(alert.subject, alert.details["id"]), step="Show it")
 
 
 def _describe_open_breaker(_gateway: Gateway, alert: Alert) -> Section:
-    return Section(
-        f"The circuit breaker {alert.subject} opened",
-        [
-            f"Opened at {_format_time(alert.occurred_at)}: {alert.details['reason']}",
-            "Its jobs wait while it is open. It closes when its probe jobs succeed.",
-        ],
-        Page("breaker", alert.details["id"]),
-        [
-            ("Show its state", f"pgbroker_breakers show {shlex.quote(alert.subject)}"),
-            ("Find the error", "pgbroker_errors list --since 1h"),
-        ],
+    return _to_section(
+        descriptions.describe_open_breaker(alert.subject, alert.details["id"]),
+        f"Opened at {_format_time(alert.occurred_at)}: {alert.details['reason']}",
+        "Its jobs wait while it is open. It closes when its probe jobs succeed.",
+        step="Show its state",
+        more_steps=[("Find the error", "pgbroker_errors list --since 1h")],
     )
 
 
@@ -268,32 +227,24 @@ def _describe_missed_schedule(gateway: Gateway, alert: Alert) -> Section | None:
     if (schedule := problems.describe_schedule(gateway, schedule_id)) is None:
         return None
     name, failure = schedule
-    steps = [("Show the schedule", f"pgbroker_schedules show '#{schedule_id}'")]
+    problem = descriptions.describe_late_schedule(name, schedule_id)
     if runs:
         title = f"The schedule {name} missed {counted(runs, 'run')}"
-        facts = [f"The first was due at {due_at}. The schedule's misfire policy has been applied."]
-        steps.append(("To run it now", f"pgbroker_schedules run-now '#{schedule_id}'"))
+        fact = f"The first was due at {due_at}. The schedule's misfire policy has been applied."
+        step = ("To run it now", f"pgbroker_schedules run-now '#{schedule_id}'")
     else:
-        title, facts = f"The schedule {name} is overdue", [f"Its run of {due_at} was not enqueued."]
-        steps.append(("Check that a worker or pgbroker_scheduler is running", "pgbroker_doctor"))
-    if failure:
-        facts.append(f"Error: {abridge(failure, _MAX_ERROR_LENGTH)}")
-    return Section(title, facts, Page("schedule", schedule_id), steps)
+        title, fact = problem.sentence.text, f"Its run of {due_at} was not enqueued."
+        step = ("Check that a worker or pgbroker_scheduler is running", "pgbroker_doctor")
+    error = f"Error: {abridge(failure, _MAX_ERROR_LENGTH)}" if failure else ""
+    return _to_section(problem, fact, error, step="Show the schedule", more_steps=[step])._replace(title=title)
 
 
 def _describe_slow_queue(_gateway: Gateway, alert: Alert) -> Section:
-    details = alert.details
-    return Section(
-        f"The queue {alert.subject} misses its latency objective of {describe_seconds(details['objective'])}",
-        [
-            f"Attempts that waited longer in the last hour: {details['burn_rate'] * ERROR_BUDGET:.1%}",
-            f"Longest wait of a pending job: {describe_seconds(details['wait_seconds'])}",
-        ],
-        Page("queue", details["id"]),
-        [
-            ("Show the backlog and the workers", "pgbroker_status"),
-            ("If the workers are busy, add one", f"pgbroker_worker --queues {shlex.quote(alert.subject)}"),
-        ],
+    values = (alert.details[name] for name in ("id", "objective", "burn_rate", "wait_seconds"))
+    return _to_section(
+        descriptions.describe_slow_queue(alert.subject, *values),
+        step="If the workers are busy, add one",
+        more_steps=[("Show the backlog and the workers", "pgbroker_status")],
     )
 
 
@@ -326,15 +277,6 @@ _DESCRIBERS: dict[str, Callable[[Gateway, Alert], Section | None]] = {
     AlertKind.LARGE_HISTORY: _describe_large_history,
     AlertKind.RESOLVED: _describe_resolved,
 }
-
-
-def _count(count: int, bound: int, noun: str) -> str:
-    return f"{bound:,}+ {noun}s" if count >= bound else counted(count, noun)
-
-
-def _list(names: Iterable[str], limit: int = _SHOWN) -> str:
-    listed = list(names)
-    return ", ".join(listed[:limit]) + (f" and {len(listed) - limit:,} more" if len(listed) > limit else "")
 
 
 def _format_time(time: datetime | None) -> str:

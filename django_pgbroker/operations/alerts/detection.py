@@ -225,8 +225,8 @@ class _Finder:
         latencies = measure_latencies(self._gateway, [(queue_id, name) for queue_id, name, _ in queues])
         for queue_id, name, wait_seconds in queues:
             objective, burn_rate = latencies[name].objective_seconds, latencies[name].burn_rate_1h
-            if wait_seconds > objective or (
-                burn_rate > 1 and count_late_minutes(self._gateway, queue_id, objective) > _RESTART_MINUTES
+            if latencies[name].is_missed(wait_seconds) and (
+                wait_seconds > objective or count_late_minutes(self._gateway, queue_id, objective) > _RESTART_MINUTES
             ):
                 details = {"id": queue_id, "objective": objective, "burn_rate": burn_rate, "wait_seconds": wait_seconds}
                 yield Alert(AlertKind.SLOW_QUEUE, name, details)

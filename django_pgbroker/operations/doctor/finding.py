@@ -1,10 +1,11 @@
 """The input and the result of a doctor check."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, NamedTuple
 
+from django_pgbroker.operations.problems.descriptions import SHOWN, Problem, advise, summarize
 from django_pgbroker.store.gateway import Gateway
 
 
@@ -58,3 +59,8 @@ def level_for(value: float, warning_from: float, alarm_from: float) -> Level:
 def graded(level: Level, summary: str, remedy: str, figures: Mapping[str, Any]) -> Finding:
     """Return a finding that has the remedy unless its level is ``OK``."""
     return Finding(level, summary, "" if level is Level.OK else remedy, figures)
+
+
+def report(level: Level, problems: Sequence[Problem], context: CheckContext, figures: Mapping[str, Any]) -> Finding:
+    """Return a finding with the sentences and next steps of some problems."""
+    return Finding(level, summarize(problems), advise(problems[:SHOWN], context.database), figures)

@@ -9,12 +9,14 @@ from django.db.models import Q, QuerySet
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, InvalidSchedule, PgbrokerError
-from django_pgbroker.domain.formatting import counted, describe_seconds
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.schedules.declared import DeclaredSchedule
 from django_pgbroker.domain.schedules.spec import read_schedule, upgrade_stored
 from django_pgbroker.models import Schedule
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level, level_for
+from django_pgbroker.operations.problems.descriptions import summarize
+from django_pgbroker.operations.problems.detection import IS_FAILING, IS_LATE, describe_schedule, find_schedules
 from django_pgbroker.operations.schedules.health import read_schedule_health
 from django_pgbroker.operations.schedules.occurrences import check_target
 from django_pgbroker.operations.schedules.overview import LATE_AFTER
@@ -34,7 +36,7 @@ _MAX_CHECKED = 10_000
 def check_late_schedules(context: CheckContext) -> Finding:
     """Check that a scheduler is processing the due schedules."""
     health = read_schedule_health(context.database)
-    late = list(_list_late(context.database))
+    late = _list_schedules(context.database, IS_LATE, "wake_at")
     figures = {
         "standings": dict(health.standings),
         "late": [
@@ -47,11 +49,9 @@ def check_late_schedules(context: CheckContext) -> Finding:
         return Finding(
             Level.OK, f"No schedules are late ({summary})." if summary else "No schedules yet.", figures=figures
         )
-    at_least = "" if len(late) < _MAX_NAMED else "At least "
     return Finding(
         level_for(_overdue_seconds(late[0]), LATE_AFTER.total_seconds(), _ALARM_AFTER.total_seconds()),
-        f"{at_least}{counted(len(late), 'schedule is', 'schedules are')} late. {late[0].name!r} has been due for "
-        f"{describe_seconds(_overdue_seconds(late[0]))}.",
+        summarize([describe_schedule(each) for each in late]),
         "Start `manage.py pgbroker_scheduler` or a worker without --no-maintenance. If one is already running, "
         "search its log for maintenance.failed and see the `lock_waits` check.",
         figures,
@@ -60,8 +60,7 @@ def check_late_schedules(context: CheckContext) -> Finding:
 
 def check_failing_schedules(context: CheckContext) -> Finding:
     """Check for schedules whose occurrences cannot be created."""
-    active = Schedule.objects.using(context.database).active().select_related("tenant")
-    failing = list(active.filter(failures__gt=0).order_by("name", "pk")[:_MAX_NAMED])
+    failing = _list_schedules(context.database, IS_FAILING, "name")
     figures = {
         "failing": [
             {
@@ -77,11 +76,10 @@ def check_failing_schedules(context: CheckContext) -> Finding:
     }
     if not failing:
         return Finding(Level.OK, "No schedules are failing.", figures=figures)
-    worst = max(failing, key=lambda each: each.failures)
+    worst_first = sorted(failing, key=lambda each: -each.failures)
     return Finding(
         Level.WARNING,
-        f"{counted(len(failing), 'schedule is', 'schedules are')} failing. {worst.name!r} has "
-        f"{counted(worst.failures, 'consecutive failure')}: {worst.failure}",
+        summarize([describe_schedule(each).with_details(each.failure) for each in worst_first]),
         "Fix the error; the scheduler retries automatically. Use `pgbroker_schedules show`, `edit` or `disable` to "
         "inspect, change or disable the schedule.",
         figures,
@@ -131,12 +129,9 @@ class _Difference(NamedTuple):
     why: str
 
 
-def _list_late(database: str) -> QuerySet[Any, Any]:
-    """Return the late schedules. A failing schedule is only late if its retry is overdue."""
-    late = Schedule.objects.using(database).active().filter(wake_at__lt=Clock() - LATE_AFTER)
-    late = late.select_related("tenant").annotate(read_at=Clock())
-    listed: QuerySet[Any, Any] = late.order_by("wake_at", "pk")[:_MAX_NAMED]
-    return listed
+def _list_schedules(database: str, condition: Q, order: str) -> list[Any]:
+    found = find_schedules(Schedule.objects.using(database), condition)
+    return list(found.select_related("tenant").order_by(order, "pk")[:_MAX_NAMED])
 
 
 def _overdue_seconds(schedule: Any) -> float:

@@ -4,24 +4,34 @@ from dataclasses import asdict
 from graphlib import CycleError, TopologicalSorter
 from shlex import quote
 
-from django_pgbroker.domain.alerts.rules import INTERRUPTIONS_REMEDY
 from django_pgbroker.domain.formatting import counted, short_class_name
 from django_pgbroker.domain.limits.rules import LimitScope
 from django_pgbroker.models import JobType, Limit, Queue
-from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level, report
 from django_pgbroker.operations.limits.overview import read_usage
-from django_pgbroker.operations.queries.problem_list import ProblemKind, read_problems
-from django_pgbroker.operations.queries.problems import (
+from django_pgbroker.operations.problems.descriptions import (
+    SHOWN,
+    ProblemKind,
+    advise,
     advise_worker,
-    describe_new_dead_letters,
-    list_new_dead_letters,
-    list_unserved_queues,
+    describe_interrupted_job,
+    describe_waiting_queue,
+    summarize,
 )
+from django_pgbroker.operations.problems.detection import (
+    describe_new_dead_letters,
+    describe_quarantine,
+    encode_unserved_queue,
+    find_quarantined_types,
+    list_new_dead_letters,
+)
+from django_pgbroker.operations.queries.status import read_status
 from django_pgbroker.operations.stalls.descriptions import describe_stall
 from django_pgbroker.operations.stalls.detection import list_stalls
 from django_pgbroker.store.doctor import MAX_SESSIONS, find_held_dependents, find_quarantined_jobs, find_sequence_waits
 from django_pgbroker.store.live_workers import list_live_workers
-from django_pgbroker.store.problems import find_interrupted_jobs
+from django_pgbroker.store.problems import find_interrupted_jobs, find_unserved_queues
 
 #: The maximum number of jobs to count.
 _MAX_JOBS = 10_000
@@ -72,8 +82,7 @@ def check_interrupted_jobs(context: CheckContext) -> Finding:
     figures = {"job_types": [each[0] for each in found], "jobs": [each[1] for each in found]}
     if not found:
         return Finding(Level.OK, "Worker shutdowns don't keep interrupting any job.", figures=figures)
-    jobs = ", ".join(f"{name} (job {job_id}, {times:,} times)" for name, job_id, times, _ in found[:MAX_SESSIONS])
-    return Finding(Level.WARNING, f"Worker shutdowns keep interrupting {jobs}.", INTERRUPTIONS_REMEDY, figures)
+    return report(Level.WARNING, [describe_interrupted_job(*each[:3]) for each in found], context, figures)
 
 
 def check_deadlocks(context: CheckContext) -> Finding:
@@ -98,17 +107,21 @@ def check_deadlocks(context: CheckContext) -> Finding:
 
 def check_quarantine(context: CheckContext) -> Finding:
     """Check for quarantined job types and jobs."""
-    quarantined = JobType.objects.using(context.database).filter(quarantined_at__isnull=False)
-    types = sorted(quarantined.values_list("name", flat=True))
+    types = list(find_quarantined_types(JobType.objects.using(context.database)))
     jobs = find_quarantined_jobs(context.gateway, _MAX_JOBS)
     has_more = len(jobs) >= _MAX_JOBS
-    figures = {"job_types": types, "quarantined": len(jobs), "jobs": jobs[:MAX_SESSIONS], "has_more": has_more}
+    figures = {
+        "job_types": [each.name for each in types],
+        "quarantined": len(jobs),
+        "jobs": jobs[:MAX_SESSIONS],
+        "has_more": has_more,
+    }
     if not (types or jobs):
         return Finding(Level.OK, "No jobs or job types are quarantined.", figures=figures)
     sentences, remedies = [], []
-    if types:
-        sentences.append(f"{counted(len(types), 'job type is', 'job types are')} quarantined (first: {types[0]}).")
-        remedies.append(f"After you fix the job type, run `manage.py pgbroker_types release {quote(types[0])}`.")
+    if problems := [describe_quarantine(each) for each in types]:
+        sentences.append(summarize(problems))
+        remedies.append(advise(problems[:SHOWN], context.database))
     if jobs:
         sentences.append(
             f"{'At least ' if has_more else ''}{counted(len(jobs), 'job is', 'jobs are')} quarantined for crashing "
@@ -141,17 +154,16 @@ def check_limits(context: CheckContext) -> Finding:
 
 
 def check_unserved_queues(context: CheckContext) -> Finding:
-    queues = list_unserved_queues(context.database)
-    figures = {"queues": [asdict(each) for each in queues]}
+    queues = find_unserved_queues(open_caller_gateway(context.database))
+    figures = {"queues": [encode_unserved_queue(each) for each in queues]}
     if not queues:
         return Finding(Level.OK, "No due jobs are in a queue without a worker.", figures=figures)
     held = {name for worker in list_live_workers(context.gateway) for name in worker.held_queues}
     is_on_purpose = all(each.name in held for each in queues)
     return Finding(
         Level.NOTICE if is_on_purpose else Level.WARNING,
-        f"{counted(len(queues), 'queue has', 'queues have')} due jobs and no worker: "
-        f"{', '.join(each.name for each in queues)}.",
-        (_ON_PURPOSE if is_on_purpose else "") + advise_worker(queues),
+        summarize([describe_waiting_queue(each) for each in queues]),
+        f"{_ON_PURPOSE if is_on_purpose else ''}{advise_worker([each.name for each in queues], context.database)}.",
         figures,
     )
 
@@ -161,21 +173,18 @@ def check_stalled_jobs(context: CheckContext) -> Finding:
     figures = {"stalls": [each._asdict() for each in stalls[:_MAX_LISTED]]}
     if not stalls:
         return Finding(Level.OK, "No due jobs were found waiting for a worker that has room.", figures=figures)
-    text = describe_stall(context.gateway, stalls[0])
-    others = ", ".join(f"{each.job_type} (job {each.id})" for each in stalls[1:_MAX_LISTED])
-    summary = text.summarize() + (f" Also stalled: {others}." if others else "")
-    return Finding(Level.WARNING, summary, text.advise(context.database), figures)
+    problems = [describe_stall(context.gateway, each) for each in stalls[:_MAX_LISTED]]
+    return report(Level.WARNING, problems, context, figures)
 
 
 def check_problems(context: CheckContext) -> Finding:
-    found = [each for each in read_problems(context.database) if each.kind not in _CHECKED_ELSEWHERE]
-    figures = {"problems": [each.as_json() for each in found]}
+    found = [each for each in read_status(context.database).problems if each.kind not in _CHECKED_ELSEWHERE]
+    figures = {"problems": [each.as_json(context.database) for each in found]}
     if not found:
         return Finding(
             Level.OK, "No failing or overdue jobs, paused or slow queues, or open breakers.", figures=figures
         )
-    commands = ", ".join(f"`manage.py {each.command}`" for each in found)
-    return Finding(Level.NOTICE, " ".join(f"{each.describe()}." for each in found), f"Next: {commands}.", figures)
+    return Finding(Level.NOTICE, summarize(found, len(found)), advise(found, context.database), figures)
 
 
 def check_dead_letters(context: CheckContext) -> Finding:

@@ -3,6 +3,7 @@
 import sys
 from collections.abc import Collection
 from contextlib import suppress
+from dataclasses import replace
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import PgbrokerError
@@ -12,24 +13,29 @@ from django_pgbroker.domain.options import NO_OPTIONS
 from django_pgbroker.domain.worker_status import WorkerStatus
 from django_pgbroker.models import Queue, Worker
 from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level, graded, level_for
+from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level, graded, level_for, report
 from django_pgbroker.operations.enqueue.prepare import resolve_options
+from django_pgbroker.operations.problems.descriptions import describe_no_workers, describe_unknown_type
 from django_pgbroker.operations.queries.overview import (
     UNKNOWN_TYPES_BATCH,
+    count_live_workers,
+    list_queues,
     list_workers,
-    read_overview,
-    served_queue_names,
 )
 from django_pgbroker.registry import registry
 from django_pgbroker.store.doctor import count_pending_versions
-from django_pgbroker.store.unknown_types import count_undeclared_tasks, find_undeclared_types, find_unserved_types
-from django_pgbroker.store.workers import find_pending_types
+from django_pgbroker.store.live_workers import list_served_queues
+from django_pgbroker.store.problems import find_unserved_queues
+from django_pgbroker.store.unknown_types import (
+    count_undeclared_tasks,
+    find_undeclared_types,
+    find_unknown_types,
+    find_unserved_types,
+)
 
 #: Smaller clock differences can be caused by network latency.
 _SKEW_WARNING_SECONDS = 2.0
 _SKEW_ALARM_SECONDS = 60.0
-#: The maximum number of queues to search for pending jobs. Each takes one query.
-_MAX_SEARCHED = 100
 
 _MOVE_TASKS = (
     "If Celery now uses another broker, move its tasks there with `manage.py pgbroker_move_tasks pgbroker:// URL`."
@@ -38,21 +44,16 @@ _MOVE_TASKS = (
 
 def check_workers(context: CheckContext) -> Finding:
     """Check that workers are running, and that none were lost in the last hour."""
-    overview = read_overview(context.database)
-    lost = [worker for worker in overview.workers if worker.presence is WorkerStatus.LOST]
-    live = len(overview.workers) - len(lost)
-    waiting = any(queue.pending for queue in overview.queues)
+    workers = list_workers(context.database)
+    live, lost = count_live_workers(workers), [worker for worker in workers if worker.presence is WorkerStatus.LOST]
     figures = {
         "live": live,
         "lost": [{"id": w.id, "name": w.name, "hostname": w.hostname, "process_id": w.process_id} for w in lost],
     }
     if not live:
-        return Finding(
-            Level.ALARM if waiting else Level.WARNING,
-            "No workers are running" + (", and jobs are waiting." if waiting else "."),
-            "Start a worker with `manage.py pgbroker_worker`.",
-            figures,
-        )
+        waiting = any(queue.pending for queue in list_queues(context.database))
+        problem = describe_no_workers().with_details("jobs are waiting" if waiting else None)
+        return report(Level.ALARM if waiting else Level.WARNING, [problem], context, figures)
     if lost:
         latest = min(lost, key=lambda worker: worker.heartbeat_seconds_ago)
         return Finding(
@@ -73,7 +74,7 @@ def check_workers(context: CheckContext) -> Finding:
 
 def check_maintenance(context: CheckContext) -> Finding:
     """Check that maintenance tasks are running, judging by the age of the queue samples."""
-    queues = read_overview(context.database).queues
+    queues = list_queues(context.database)
     stale = [queue.name for queue in queues if queue.is_stale]
     figures = {"stale_queues": stale}
     if not queues:
@@ -104,7 +105,7 @@ def check_maintenance(context: CheckContext) -> Finding:
 
 def check_unknown_types(context: CheckContext) -> Finding:
     """Check for waiting jobs of a type that no live worker handles."""
-    unknown = read_overview(context.database).unknown_types
+    unknown = find_unknown_types(open_caller_gateway(context.database), UNKNOWN_TYPES_BATCH)
     uses_celery = any(each.is_celery_task for each in registry.all())
     tasks = [] if uses_celery else count_undeclared_tasks(open_caller_gateway(context.database), registry.names())
     figures = {each.name: each.waiting for each in unknown}
@@ -116,14 +117,8 @@ def check_unknown_types(context: CheckContext) -> Finding:
         return Finding(Level.NOTICE, summary, _MOVE_TASKS, figures)
     if not figures:
         return Finding(Level.OK, "No waiting jobs have an unknown type.", figures=figures)
-    return Finding(
-        Level.WARNING,
-        f"{counted(sum(figures.values()), 'waiting job has a type', 'waiting jobs have types')} that no live worker "
-        f"handles: {', '.join(sorted(figures))}.",
-        "Start a worker that registers these job types and doesn't exclude them with --types or --exclude-types. If "
-        "you renamed a job type, add the old name to `aliases` in @job." + (f" {_MOVE_TASKS}" if tasks else ""),
-        figures,
-    )
+    finding = report(Level.WARNING, [describe_unknown_type(*each) for each in figures.items()], context, figures)
+    return replace(finding, remedy=f"{finding.remedy} {_MOVE_TASKS}") if tasks else finding
 
 
 def check_unserved_types(context: CheckContext) -> Finding:
@@ -132,21 +127,8 @@ def check_unserved_types(context: CheckContext) -> Finding:
     figures = {"untaken": [{"queue": each.queue, "job_type": each.name, "waiting": each.waiting} for each in unserved]}
     if not unserved:
         return Finding(Level.OK, "No waiting jobs are excluded by the workers of their queue.", figures=figures)
-    first = unserved[0]
-    return Finding(
-        Level.WARNING,
-        (
-            f"No live worker handles {first.name} in queue {first.queue}, where "
-            f"{counted(first.waiting, 'job of this type is', 'jobs of this type are')} waiting"
-        )
-        + (
-            f". {counted(len(unserved) - 1, 'other job type has', 'other job types have')} the same problem."
-            if len(unserved) > 1
-            else "."
-        ),
-        "Start a worker that serves this queue and doesn't exclude the job type with --types or --exclude-types.",
-        figures,
-    )
+    problems = [describe_unknown_type(each.name, each.waiting, each.queue) for each in unserved]
+    return report(Level.WARNING, problems, context, figures)
 
 
 def check_versions(context: CheckContext) -> Finding:
@@ -189,17 +171,13 @@ def list_undeclared_types(database: str) -> list[str]:
     return find_undeclared_types(open_caller_gateway(database), registry.names())
 
 
-def find_unserved_queues(database: str, own_queues: Collection[str], needed: Collection[str] = ()) -> list[str]:
-    """Return the unpaused queues without a live worker that have pending jobs, are a default or are ``needed``."""
-    queues = Queue.objects.using(database)
-    paused = queues.filter(paused_at__isnull=False).values_list("name", flat=True)
-    ignored = {*own_queues, *paused, *served_queue_names(list_workers(database))}
-    routed = {*needed, *(_find_default_queues(database) if database in get_settings().databases else ())}
-    # The sampled counts are out of date if no worker was running, so query the jobs.
-    others = queues.exclude(name__in=ignored | routed).order_by("-pk").values_list("pk", "name")[:_MAX_SEARCHED]
+def list_queues_to_serve(database: str, own_queues: Collection[str], needed: Collection[str] = ()) -> list[str]:
+    """Return the unpaused queues without a live worker that have due jobs, are a default or are ``needed``."""
     gateway = open_caller_gateway(database)
-    waiting = {name for queue_id, name in others if find_pending_types(gateway, queue_id)}
-    return sorted((routed - ignored) | waiting)
+    paused = Queue.objects.using(database).filter(paused_at__isnull=False).values_list("name", flat=True)
+    ignored = {*own_queues, *paused, *list_served_queues(gateway)}
+    routed = {*needed, *(_find_default_queues(database) if database in get_settings().databases else ())}
+    return sorted((routed - ignored) | {each.name for each in find_unserved_queues(gateway, ignored | routed)})
 
 
 def _find_default_queues(database: str) -> set[str]:

@@ -69,6 +69,10 @@ class Latency:
     burn_rate_5m: float
     burn_rate_1h: float
 
+    def is_missed(self, wait_seconds: float) -> bool:
+        """Return whether the queue is slow, given the wait of its oldest pending job."""
+        return self.burn_rate_1h > 1 or wait_seconds > self.objective_seconds
+
 
 def read_latencies(using: str) -> dict[str, Latency]:
     """Return the queues that have an objective, by name."""

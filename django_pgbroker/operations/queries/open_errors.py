@@ -3,7 +3,7 @@
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from django.db.models import OuterRef, Q, QuerySet, Subquery, Value
+from django.db.models import Field, OuterRef, Q, QuerySet, Subquery, Value
 from django.db.models.lookups import IsNull
 
 from django_pgbroker.domain.alerts.rules import NEW_FOR
@@ -23,7 +23,7 @@ _RANKED_ERRORS = 1_000
 _COUNTED_DEAD_LETTERS = 1_000
 
 _COLUMNS = (
-    "pk", "error_class", "start", "job_type", "first_seen_at", "last_seen_at", "read_at", "seen_count", "dead_count",
+    "pk", "error_class", "start", "job_types", "first_seen_at", "last_seen_at", "read_at", "seen_count", "dead_count",
     "has_dead",
 )  # fmt: skip
 
@@ -34,7 +34,7 @@ class OpenError(NamedTuple):
     fingerprint: int
     error_class: str
     message_start: str | None
-    job_type: str | None
+    job_types: list[str]
     first_seen_at: datetime
     last_seen_at: datetime
     read_at: datetime
@@ -55,11 +55,10 @@ def list_open_errors(groups: QuerySet[Any, Any], limit: int) -> list[OpenError]:
     """
     if groups.query.is_empty():
         return []
-    members = ErrorGroupMember.objects.filter(fingerprint=OuterRef("pk")).order_by("-seen_count")
+    members = ErrorGroupMember.objects.filter(fingerprint=OuterRef("pk")).values("job_type__name")
+    job_types: Any = Subquery(members.order_by("job_type__name").distinct(), Field(), template="ARRAY(%(subquery)s)")
     newest = groups.filter(muted_at=None).order_by("-last_seen_at", "-pk")
-    rows = newest.annotate(
-        read_at=Clock(), start=Left("message", 200), job_type=Subquery(members.values("job_type__name")[:1])
-    )
+    rows = newest.annotate(read_at=Clock(), start=Left("message", 200), job_types=job_types)
     if is_limited():  # These users see only the groups in which they have dead letters.
         found = list(rows.annotate(has_dead=Value(True)).values_list(*_COLUMNS, named=True)[:_RECENT_ERRORS])
     else:
@@ -79,13 +78,14 @@ def list_open_errors(groups: QuerySet[Any, Any], limit: int) -> list[OpenError]:
         ranked = newest.filter(dead_count__gt=0).values("pk")[:_RANKED_ERRORS]
         with_dead = rows.filter(pk__in=ranked, has_dead=True).order_by("-dead_count", "-pk")
         found = list(with_dead.values_list(*_COLUMNS, "counted_dead", named=True)[:limit])
-        persistent = {each.fingerprint for each in find_persistent_errors(open_caller_gateway(rows.db))}
         recent = rows.filter(last_seen_at__gt=Clock() - NEW_FOR).exclude(pk__in=[each.pk for each in found])
-        found += [
-            each
-            for each in recent.values_list(*_COLUMNS, "is_retrying", named=True)[:_RECENT_ERRORS]
-            if each.has_dead or each.pk in persistent or (each.is_retrying and _to_error(each).is_new)
-        ]
+        others: list[Any] = []
+        for each in recent.values_list(*_COLUMNS, "is_retrying", named=True)[:_RECENT_ERRORS]:
+            is_open = each.has_dead or (each.is_retrying and _to_error(each).is_new)
+            (found if is_open else others).append(each)
+        if others:
+            persistent = {each.fingerprint for each in find_persistent_errors(open_caller_gateway(rows.db))}
+            found += [each for each in others if each.pk in persistent]
     return sorted(map(_to_error, found), key=lambda each: (-each.dead_letters, -each.failures, each.fingerprint))
 
 

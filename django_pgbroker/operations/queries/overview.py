@@ -1,20 +1,16 @@
-"""Read the current status of queues and workers, and find job types that no worker handles."""
+"""Read the queues with their sampled counts, and the workers with their status."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any
 
-from django.db.models import F, Q
+from django.db.models import Q
 
-from django_pgbroker.conf import current_database
-from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.domain.worker_status import WorkerStatus, decide_worker_status, list_open_queues
-from django_pgbroker.models import Breaker, ErrorGroup, JobType, Queue, Worker
+from django_pgbroker.models import Queue, Worker
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.store.statistics import COUNT_BOUND
-from django_pgbroker.store.unknown_types import UnknownTypeRow, find_unknown_types
 
 #: The sampler writes every few seconds, so older samples are stale.
 STALE_AFTER_SECONDS = 30.0
@@ -24,9 +20,6 @@ UNKNOWN_TYPES_BATCH = 5_000
 
 #: The maximum number of workers to list.
 WORKER_LIMIT = 1_000
-
-#: The maximum number of quarantined errors to list.
-_MAX_ERRORS = 100
 
 #: How long a lost worker stays in the overview.
 LOST_SHOWN_FOR = timedelta(hours=1)
@@ -87,59 +80,9 @@ class WorkerOverview:
         return list_open_queues(self.presence, self.queues, self.paused_queues)
 
 
-@dataclass(frozen=True, slots=True)
-class Overview:
-    """The status of one database. Queues are ordered by longest wait, and breakers and quarantines by name."""
-
-    queues: tuple[QueueOverview, ...]
-    workers: tuple[WorkerOverview, ...]
-    unknown_types: tuple[UnknownTypeRow, ...]
-    tripped_breakers: tuple[str, ...] = ()
-    quarantined_types: tuple[str, ...] = ()
-    quarantined_errors: tuple[str, ...] = ()
-
-
-def served_queue_names(workers: Iterable[WorkerOverview]) -> set[str]:
-    """Return the queues that a worker takes jobs from."""
-    return {name for worker in workers for name in worker.open_queues}
-
-
-def unserved_queue_names(queues: Iterable[QueueOverview], workers: Iterable[WorkerOverview]) -> frozenset[str]:
-    """Return the queues that have jobs but no live worker."""
-    served = served_queue_names(workers)
-    return frozenset(queue.name for queue in queues if queue.has_jobs and queue.name not in served)
-
-
-def read_overview(using: str | None = None) -> Overview:
-    """Read the status in six cheap queries, regardless of the number of jobs."""
-    database = using or current_database()
-    unknown = list_unknown_types(database, UNKNOWN_TYPES_BATCH)
-    return Overview(
-        queues=tuple(list_queues(database)),
-        workers=tuple(list_workers(database)),
-        unknown_types=unknown,
-        tripped_breakers=tuple(
-            Breaker.objects.using(database).filter(state__gt=0).order_by("name").values_list("name", flat=True)
-        ),
-        quarantined_types=tuple(
-            JobType.objects.using(database)
-            .filter(quarantined_at__isnull=False)
-            .order_by("name")
-            .values_list("name", flat=True)
-        ),
-        quarantined_errors=_list_quarantined_errors(database),
-    )
-
-
-def list_unknown_types(database: str, batch: int, *, only_parked: bool = False) -> tuple[UnknownTypeRow, ...]:
-    """Return the job types that no live worker accepts, among parked jobs and the first ``batch`` of each queue."""
-    return tuple(find_unknown_types(open_caller_gateway(database), batch, only_parked=only_parked))
-
-
-def _list_quarantined_errors(database: str) -> tuple[str, ...]:
-    groups = ErrorGroup.objects.using(database).filter(quarantined_at__isnull=False).order_by("fingerprint")
-    found = groups.values_list("fingerprint", flat=True)[:_MAX_ERRORS]
-    return tuple(write_fingerprint(fingerprint) for fingerprint in found)
+def count_live_workers(workers: Iterable[WorkerOverview]) -> int:
+    """Count the workers that are alive or draining."""
+    return sum(worker.presence is not WorkerStatus.LOST for worker in workers)
 
 
 def describe_count(count: int | None) -> str:
@@ -162,8 +105,12 @@ def liveness_of(worker: Worker, read_at: datetime) -> WorkerStatus:
 
 def list_queues(database: str) -> list[QueueOverview]:
     """Return all queues, longest wait first."""
-    queues = Queue.objects.using(database).annotate(read_at=Clock())
-    return [
+    return summarize_queues(Queue.objects.using(database).annotate(read_at=Clock()).order_by("name"))
+
+
+def summarize_queues(queues: Iterable[Any]) -> list[QueueOverview]:
+    """Convert rows that have the time as ``read_at``, and sort them by longest wait."""
+    summaries = [
         QueueOverview(
             name=queue.name,
             oldest_pending_seconds=_seconds_between(queue.oldest_pending_at, queue.read_at),
@@ -179,8 +126,9 @@ def list_queues(database: str) -> list[QueueOverview]:
             resume_at=queue.resume_at,
             ageing_seconds=queue.ageing_seconds,
         )
-        for queue in queues.order_by(F("oldest_pending_at").asc(nulls_last=True), "name")
+        for queue in queues
     ]
+    return sorted(summaries, key=lambda each: 1 if (wait := each.oldest_pending_seconds) is None else -wait)
 
 
 def list_workers(database: str) -> list[WorkerOverview]:

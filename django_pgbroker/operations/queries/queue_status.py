@@ -53,6 +53,18 @@ class QueueStatus:
         return any(depth.jobs for depth in self.depths.values())
 
     @property
+    def lacks_worker(self) -> bool:
+        return self.has_jobs and not self.workers
+
+    @property
+    def wait_seconds(self) -> float:
+        """How long the oldest pending job has waited for certain. It may have started since it was sampled."""
+        if self.oldest_pending_at is None:
+            return 0.0
+        seen_at: datetime = self.queue.sampled_at if _has_recent_sample(self.queue) else self.queue.read_at
+        return max((seen_at - self.oldest_pending_at).total_seconds(), 0.0)
+
+    @property
     def label(self) -> str:
         if self.queue.is_paused:
             return "paused"
@@ -73,7 +85,7 @@ def read_queue_statuses(queues: Sequence[Any], workers: Sequence[WorkerOverview]
     stored = [
         (queue.pk, queue.oldest_pending_at, *[getattr(queue, f"{state.label}_count") or 0 for state in DEPTH_STATES])
         for queue in queues
-        if queue.sampled_at and queue.read_at - queue.sampled_at < SAMPLE_LIFETIME
+        if _has_recent_sample(queue)
     ]
     samples = _read_samples(stored, COUNT_BOUND)
     if len(stored) < len(queues):
@@ -87,6 +99,10 @@ def read_queue_statuses(queues: Sequence[Any], workers: Sequence[WorkerOverview]
         for queue_id, (depths, _) in samples.items():
             depths[JobState.RUNNING] = Depth(claimed[queue_id, False], is_exact=claimed.total() < _MAX_CLAIMED)
     return [QueueStatus(queue, *samples[queue.pk], served[queue.name], claimed[queue.pk, True]) for queue in queues]
+
+
+def _has_recent_sample(queue: Any) -> bool:
+    return bool(queue.sampled_at and queue.read_at - queue.sampled_at < SAMPLE_LIFETIME)
 
 
 def _read_samples(rows: Sequence[Any], bound: int) -> dict[int, tuple[dict[JobState, Depth], datetime | None]]:

@@ -1,14 +1,13 @@
 """Describe a stall in the same words for the problem list, the doctor, the log and the alert."""
 
 from collections.abc import Iterator
-from shlex import quote
-from typing import NamedTuple
 
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
-from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.formatting import describe_seconds
+from django_pgbroker.models import Job
+from django_pgbroker.operations.problems.descriptions import Link, Problem, ProblemKind
 from django_pgbroker.operations.queries.wait_causes import WaitCause
 from django_pgbroker.operations.queries.wait_explanations import describe_cause, find_next_step
 from django_pgbroker.operations.stalls.detection import Stall
@@ -17,22 +16,7 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway
 from django_pgbroker.store.stalls import MAX_FOLLOWERS, describe_followers
 
 
-class StallText(NamedTuple):
-    """``facts`` are sentences. ``command`` has the arguments of ``manage.py``, without ``--database``."""
-
-    subject: str
-    facts: list[str]
-    command: str
-
-    def summarize(self) -> str:
-        return f"No worker starts {self.subject}. {' '.join(self.facts)}"
-
-    def advise(self, database: str) -> str:
-        option = f" --database {quote(database)}" if get_settings().has_several_databases else ""
-        return f"Run `manage.py {self.command}{option}`."
-
-
-def describe_stall(gateway: Gateway | CallerGateway, stall: Stall) -> StallText:
+def describe_stall(gateway: Gateway | CallerGateway, stall: Stall) -> Problem:
     causes = [WaitCause(each) for each in stall.causes if each in WaitCause]
     values = stall._asdict() | {"duration": describe_seconds(stall.wait_seconds)}
     facts = [_("Stalled for %(duration)s. The first job is %(id)s.") % values]
@@ -42,8 +26,8 @@ def describe_stall(gateway: Gateway | CallerGateway, stall: Stall) -> StallText:
     if followers := ", ".join(_list_followers(gateway, stall)):
         facts.append(_("Behind it: %(followers)s.") % {"followers": followers})
     steps = filter(None, (find_next_step(each, stall.queue) for each in causes))
-    subject = _("%(job_type)s in the queue %(queue)s") % values
-    return StallText(subject, facts, next(steps, f"pgbroker_jobs show {stall.id}"))
+    sentence = Link(_("No worker starts %(job_type)s in the queue %(queue)s") % values, Job, stall.id)
+    return Problem(ProblemKind.STALLED_JOBS, sentence, next(steps, f"pgbroker_jobs show {stall.id}"), [" ".join(facts)])
 
 
 def _list_followers(gateway: Gateway | CallerGateway, stall: Stall) -> Iterator[str]:
