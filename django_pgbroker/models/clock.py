@@ -1,4 +1,6 @@
-"""The database clock as an expression, for column defaults."""
+"""The database clock as an expression."""
+
+from datetime import timedelta
 
 from django.db.models import Func
 
@@ -11,3 +13,8 @@ class Clock(Func):
     function = "pgbroker.clock"
     arity = 0
     output_field = UTCDateTimeField()
+
+
+def ago(duration: timedelta) -> Func:
+    """Return a time before the database's clock, as a subquery, which is evaluated once instead of once per row."""
+    return Func(Clock() - duration, template="(SELECT %(expressions)s)", output_field=UTCDateTimeField())

@@ -18,12 +18,12 @@ from django_pgbroker import job as declare
 from django_pgbroker.admin import JobAdmin
 from django_pgbroker.admin.actions.confirmation import CONFIRMED
 from django_pgbroker.admin.filters import BooleanFilter
-from django_pgbroker.admin.job_list import changelist, finder
+from django_pgbroker.admin.job_list import changelist
 from django_pgbroker.admin.job_list.preview import describe_arguments
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobTag
-from django_pgbroker.operations.queries import job_list
+from django_pgbroker.operations.queries import job_finder, job_list
 from django_pgbroker.presenters.text import tag_search
 from django_pgbroker.registry import registry
 from tests import factories
@@ -94,7 +94,7 @@ def in_each_table(arguments=None, correlation_id=None, **fields):
 
 @pytest.fixture
 def short_scans(monkeypatch):
-    monkeypatch.setattr(finder, "SCAN_ROWS", dict.fromkeys(finder.SCAN_ROWS, 4))
+    monkeypatch.setattr(job_finder, "SCAN_ROWS", dict.fromkeys(job_finder.SCAN_ROWS, 4))
     monkeypatch.setattr(changelist, "FURTHER_SCALE", 2)
     monkeypatch.setattr(changelist, "ARCHIVE_SCALE", 1)
     monkeypatch.setattr(KeysetChangeList, "window_rows", 4)
@@ -146,7 +146,7 @@ def test_large_counts_are_estimates_or_lower_bounds(operator, short_scans):
 
 @pytest.mark.parametrize("params", [{}, {"state": 13}, {"q": "receipt"}, {"q": "tag:all"}, {"since": "24h"}])
 def test_small_tables_have_exact_counts(operator, monkeypatch, params):
-    monkeypatch.setattr(finder, "SCAN_ROWS", dict.fromkeys(finder.SCAN_ROWS, 2) | {"small": 50, "listed": 50})
+    monkeypatch.setattr(job_finder, "SCAN_ROWS", dict.fromkeys(job_finder.SCAN_ROWS, 2) | {"small": 50, "listed": 50})
     monkeypatch.setattr(changelist, "ARCHIVE_SCALE", 1)
     for job in [ArchivedJobFactory(state=JobState.CANCELLED), *in_each_table(), *in_each_table(), *in_each_table()]:
         tag(job, "all")

@@ -7,10 +7,10 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_pgbroker import JobFilter
-from django_pgbroker.admin.job_list import changelist, finder
+from django_pgbroker.admin.job_list import changelist
 from django_pgbroker.admin.pagination import KeysetChangeList
-from django_pgbroker.operations.queries import job_list
-from django_pgbroker.operations.queries.job_list import search_jobs
+from django_pgbroker.operations.queries import job_finder, job_list
+from django_pgbroker.operations.queries.job_finder import search_jobs
 from tests import factories
 from tests.admin.pages import list_url
 from tests.admin.test_job_type_filter import total_rows_read
@@ -88,7 +88,7 @@ def set_statistics(statistics):
 @pytest.mark.parametrize("statistics", STATISTICS)
 def test_each_page_reads_a_bounded_number_of_rows(jobs, operator, monkeypatch, statistics):
     set_statistics(statistics)
-    monkeypatch.setattr(finder, "SCAN_ROWS", dict.fromkeys(finder.SCAN_ROWS, 100))
+    monkeypatch.setattr(job_finder, "SCAN_ROWS", dict.fromkeys(job_finder.SCAN_ROWS, 100))
     monkeypatch.setattr(changelist, "FURTHER_SCALE", 1)
     monkeypatch.setattr(KeysetChangeList, "window_rows", 1_000)
     monkeypatch.setattr(job_list, "SAMPLED_PAGES", 5)
@@ -110,7 +110,7 @@ def test_each_page_reads_a_bounded_number_of_rows(jobs, operator, monkeypatch, s
 @pytest.mark.parametrize("statistics", STATISTICS)
 def test_the_type_filter_reads_one_window_of_each_index(jobs, operator, monkeypatch, statistics):
     set_statistics(statistics)
-    monkeypatch.setattr(finder, "SCAN_ROWS", dict.fromkeys(finder.SCAN_ROWS, 100))
+    monkeypatch.setattr(job_finder, "SCAN_ROWS", dict.fromkeys(job_finder.SCAN_ROWS, 100))
     monkeypatch.setattr(KeysetChangeList, "window_rows", 1_000)
     monkeypatch.setattr(job_list, "SAMPLED_PAGES", 5)
 
@@ -138,3 +138,14 @@ def test_the_command_searches_everything_in_bounded_queries(jobs, statistics):
             assert len(search_jobs(text, JobFilter()).rows) == count, text
         for query in {each["sql"] for each in captured[:3] + captured[-4:]}:
             assert count_rows(query) <= 60_000, query
+
+
+@pytest.mark.parametrize("statistics", STATISTICS)
+@pytest.mark.parametrize(
+    ("job_filter", "count"), [(JobFilter(("parked",)), 0), (JobFilter(("pending",), queue="rare"), 3)]
+)
+def test_the_command_uses_the_index_of_a_rare_state_or_queue(jobs, statistics, job_filter, count):
+    set_statistics(statistics)
+    before = total_rows_read()
+    assert len(search_jobs("receipt", job_filter).rows) == count
+    assert total_rows_read() - before <= 5_000

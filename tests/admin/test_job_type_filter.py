@@ -4,7 +4,7 @@ import pytest
 from django.db import connection
 
 from django_pgbroker import JobFilter
-from django_pgbroker.admin.job_list import finder
+from django_pgbroker.operations.queries import job_finder
 from django_pgbroker.operations.queries.job_list import list_jobs
 from tests import factories
 from tests.admin.test_job_list import follow, get, ids
@@ -25,7 +25,7 @@ from generate_series(1, 5000) as n
 
 @pytest.fixture
 def types(monkeypatch):
-    monkeypatch.setattr(finder, "SCAN_ROWS", dict.fromkeys(finder.SCAN_ROWS, 100))
+    monkeypatch.setattr(job_finder, "SCAN_ROWS", dict.fromkeys(job_finder.SCAN_ROWS, 100))
     types = {name: factories.JobTypeFactory(name=f"shop.{name}").pk for name in ("rare", "common")}
     with connection.cursor() as cursor:
         cursor.execute(FILL, [factories.TenantFactory().pk, factories.QueueFactory().pk, *types.values()])

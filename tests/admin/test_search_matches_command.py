@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from django_pgbroker.domain.payload import ENCRYPTED_KEY
-from django_pgbroker.operations.queries import job_list, job_search
+from django_pgbroker.operations.queries import job_finder, job_search
 from tests import factories
 from tests.admin.test_job_list import ago, get, ids, in_each_table, newest_first, tag
 from tests.factories import ArchivedJobFactory, ExecutionFactory, JobFactory
@@ -36,8 +36,8 @@ def test_both_find_the_same_jobs(operator):
 
 
 def test_pages_list_every_match_once_in_order(monkeypatch):
-    monkeypatch.setattr(job_list, "SEARCH_BATCH", 2)
-    monkeypatch.setattr(job_list, "SEARCH_TAGS", 2)
+    monkeypatch.setattr(job_finder, "SEARCH_BATCH", 2)
+    monkeypatch.setattr(job_finder, "SEARCH_TAGS", 2)
     matches = []
     for _ in range(2):
         matches += [*in_each_table({"name": "ada"}), tag(ArchivedJobFactory(), "ada"), tag(JobFactory(), "ada")]
@@ -132,3 +132,17 @@ def test_an_error_class_matches_without_its_module():
     for name, expected in {"KeyError": [dead.pk], "builtins.KeyError": [dead.pk], "Error": []}.items():
         listed = jobs("list", "--json", "--state=dead", f"--error-class={name}").json["jobs"]
         assert [job["id"] for job in listed] == expected
+
+
+@pytest.mark.parametrize("rows_per_state", [2, 100])
+@pytest.mark.parametrize("options", ["--state scheduled", "--queue default", "--type shop.send_receipt"])
+def test_pages_are_in_id_order_whichever_index_is_read(monkeypatch, rows_per_state, options):
+    monkeypatch.setitem(job_finder.SCAN_ROWS, "state", rows_per_state)
+    monkeypatch.setattr(job_finder, "SEARCH_BATCH", 2)
+    matches = [JobFactory(scheduled=True, available_at=ago(hours=-hours)) for hours in (3, 1, 5, 2, 4)]
+    JobFactory(queue__name="other", job_type__name="shop.other_receipt")
+
+    first = search("receipt", "--limit", "3", *options.split())
+    rest = search("receipt", "--after", str(first[-1]), *options.split())
+
+    assert first + rest == newest_first(*matches)

@@ -4,10 +4,9 @@ import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
-from django_pgbroker.admin.job_list import finder
 from django_pgbroker.domain.limits.rules import LimitKind
 from django_pgbroker.models import AuditEntry, LegalHold, Limit
-from django_pgbroker.operations.queries import tenants
+from django_pgbroker.operations.queries import job_finder, tenants
 from tests.admin.pages import detail_url, list_url
 from tests.admin.test_dashboard import href
 from tests.factories import ArchivedJobFactory, JobFactory, LimitFactory, TenantFactory
@@ -45,7 +44,7 @@ def test_counts_link_to_the_jobs_of_each_tenant(operator):
 
 
 def test_the_link_finds_old_dead_letters_behind_those_of_other_tenants(operator, monkeypatch):
-    monkeypatch.setattr(finder, "SCAN_ROWS", dict.fromkeys(finder.SCAN_ROWS, 2))
+    monkeypatch.setattr(job_finder, "SCAN_ROWS", dict.fromkeys(job_finder.SCAN_ROWS, 2))
     dead = ArchivedJobFactory(tenant__name="acme", dead=True)
     ArchivedJobFactory.create_batch(3, dead=True)
 

@@ -4,11 +4,11 @@ import pytest
 from django.db import transaction
 
 from django_pgbroker import tenant
-from django_pgbroker.admin.job_list.finder import SCAN_ROWS
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.domain.activity import RANGES
 from django_pgbroker.models import Tenant
 from django_pgbroker.operations.queries.activity import read_activity
+from django_pgbroker.operations.queries.job_finder import SCAN_ROWS
 from tests import factories
 from tests.fixtures.statistics import STATISTICS
 from tests.row_level_security.roles import run_sql

@@ -13,7 +13,7 @@ from django.contrib import messages
 from django.contrib.admin.options import IncorrectLookupParameters
 from django.core.signing import BadSignature, Signer
 from django.db import DataError
-from django.db.models import F, OuterRef, Subquery
+from django.db.models import F, OuterRef, Q, Subquery
 from django.http import HttpRequest
 from django.utils.text import capfirst
 from django.utils.translation import gettext as _
@@ -22,28 +22,30 @@ from django_pgbroker.admin.access import can_view_executions
 from django_pgbroker.admin.base import ReadOnlyAdmin, Rows
 from django_pgbroker.admin.celery_tasks import TaskEnvelope
 from django_pgbroker.admin.filters import ConditionFilter
-from django_pgbroker.admin.job_list.filters import ANY_TIME, JOB_FILTERS, PERIODS, SEARCH_PERIOD
-from django_pgbroker.admin.job_list.finder import (
-    CLAIMED,
-    FIRST,
-    PREFETCHED_STATE,
-    TABLE_STATES,
-    Batch,
-    Cursor,
-    JobFinder,
-)
+from django_pgbroker.admin.job_list.filters import ANY_TIME, JOB_FILTERS, PERIODS, SEARCH_PERIOD, within
 from django_pgbroker.admin.job_list.preview import ArgumentsPreview
 from django_pgbroker.admin.job_list.tabs import ALL_STATES, TAB_PARAMETERS, Count, Tab, TabCounts, list_tabs
 from django_pgbroker.admin.pagination import AFTER, BEFORE, FURTHER, FURTHER_SCALE, KeysetChangeList
 from django_pgbroker.admin.themes import describe_menu
 from django_pgbroker.domain.job_search import MAX_SEARCH_LENGTH, MAX_TERMS, parse_search
 from django_pgbroker.domain.states import FINISHED_STATES, JobState
-from django_pgbroker.domain.validation import MAX_ID
+from django_pgbroker.domain.validation import MAX_ID, read_fingerprint
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, Worker
 from django_pgbroker.models.index_scan import has_id
 from django_pgbroker.models.jobs import PREFETCHED_HELP
 from django_pgbroker.models.managers import Left
 from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.operations.queries.job_finder import (
+    CLAIMED,
+    FIRST,
+    PREFETCHED_STATE,
+    TABLE_STATES,
+    Batch,
+    Criteria,
+    Cursor,
+    JobFinder,
+    rows_of,
+)
 from django_pgbroker.operations.queries.job_list import estimate_job_counts, find_small_tables
 from django_pgbroker.operations.queries.job_search import JobSearch, from_payload, is_untranslatable, last_error
 from django_pgbroker.presenters.text import format_count
@@ -53,6 +55,7 @@ ARCHIVE_SCALE = 10
 #: A tenant with this few live jobs has them read by ID. Filling a page in ID order could read the whole table.
 _FEW_JOBS = 2_000
 _PARAMETERS = {*TAB_PARAMETERS, *(each.parameter_name for each in JOB_FILTERS)}
+_ID_FILTERS = ("queue", "job_type", "tenant", "run_group")
 _MIXED_COLUMNS = ["number", "state_badge", "summary", "queue", "attempts", "enqueued", "ending"]
 
 #: Columns that are shown only if a job on the page has one of these attributes.
@@ -116,17 +119,12 @@ class JobChangeList(KeysetChangeList):
     def read_page(self) -> list[Any]:
         self.admins = viewable_admins(self.model_admin, self.request)
         is_scanned = self._needs_finder()
-        filters = [
-            spec
-            for spec in self.filter_specs
-            if isinstance(spec, ConditionFilter)
-            and spec.parameter_name in self.active_filters.keys() - {*TAB_PARAMETERS, "since"}
-        ]
-        tables = {table: self._rows_of(table) for table in self.admins}
         self.finder = JobFinder(
-            tables,
-            filters,
-            self.active_filters,
+            {
+                table: rows_of(table, self._admin_of(min(TABLE_STATES[table])).get_queryset(self.request))
+                for table in self.admins
+            },
+            self._read_criteria(),
             self.states if is_scanned else frozenset(),
             self.search,
             self.tenant_id,
@@ -176,12 +174,29 @@ class JobChangeList(KeysetChangeList):
     def _admin_of(self, state: int) -> Any:
         return self.model_admin if state in self.model_admin.states else self.admins[table_of(state)]
 
-    def _rows_of(self, table: str) -> Rows:
-        rows: Rows = self._admin_of(min(TABLE_STATES[table])).get_queryset(self.request)
-        if table == "live":
-            return rows
-        # Both conditions allow partition pruning. With a list of states, the planner may sort the whole table.
-        return rows.filter(state=JobState.DEAD) if table == "dead" else rows.exclude(state=JobState.DEAD)
+    def _read_criteria(self) -> Criteria:
+        params = self.active_filters
+        names = params.keys() - {*TAB_PARAMETERS, "since"}
+        filters = [
+            each for each in self.filter_specs if isinstance(each, ConditionFilter) and each.parameter_name in names
+        ]
+        fingerprint = read_fingerprint(params["fingerprint"]) if "fingerprint" in params else None
+
+        def condition(table: str) -> Q:
+            model, is_live = self._admin_of(min(TABLE_STATES[table])).model, table == "live"
+            found = Q(*(each.condition(str(each.value()), model) for each in filters))
+            if not (is_live and self.search):
+                found &= within(params.get("since", ANY_TIME), "created_at" if is_live else "finished_at")
+            return found & Q(fingerprint=fingerprint) if table == "dead" and fingerprint is not None else found
+
+        ids: dict[str, Any] = {f"{name}_id": int(params[name]) for name in _ID_FILTERS if name in params}
+        return Criteria(
+            condition=condition,
+            fingerprint=fingerprint,
+            has_worker="worker" in params,
+            has_period="since" in params,
+            **ids,
+        )
 
     def _find(self) -> Batch:
         if not self.search:

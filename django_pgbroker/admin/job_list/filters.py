@@ -7,7 +7,7 @@ from typing import Any
 
 from django.contrib.admin import ModelAdmin
 from django.contrib.admin.options import IncorrectLookupParameters
-from django.db.models import DateTimeField, Func, Q
+from django.db.models import Q
 from django.http import HttpRequest
 from django.utils.translation import gettext_lazy as _
 
@@ -24,7 +24,7 @@ from django_pgbroker.admin.filters import (
 from django_pgbroker.domain.job_search import SEARCH_DAYS
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Execution, Job, Tenant, Worker
-from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.clock import ago
 from django_pgbroker.models.jobs import PREFETCHED
 from django_pgbroker.models.state_labels import state_label
 
@@ -45,9 +45,7 @@ def within(period: str, column: str) -> Q:
         return Q()
     if period not in PERIODS:
         raise IncorrectLookupParameters(f"Invalid period: {period!r}.")
-    # A subquery is evaluated once instead of once per row.
-    start = Func(Clock() - PERIODS[period][0], template="(SELECT %(expressions)s)", output_field=DateTimeField())
-    return Q(**{f"{column}__gte": start})
+    return Q(**{f"{column}__gte": ago(PERIODS[period][0])})
 
 
 class SinceFilter(ConditionFilter):

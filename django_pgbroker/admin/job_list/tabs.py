@@ -7,9 +7,9 @@ from typing import NamedTuple
 from django.utils.formats import number_format
 from django.utils.translation import gettext as _
 
-from django_pgbroker.admin.job_list.finder import CLAIMED, PREFETCHED_STATE, TABLE_STATES, Batch
 from django_pgbroker.domain.states import FINISHED_STATES, JobState
 from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.operations.queries.job_finder import CLAIMED, PREFETCHED_STATE, TABLE_STATES, Batch
 from django_pgbroker.presenters.text import format_count
 
 ALL_STATES = TABLE_STATES["live"] | FINISHED_STATES

@@ -37,13 +37,8 @@ from django_pgbroker.operations.actions.results import ResultText
 from django_pgbroker.operations.enqueue.prepare import resolve_options
 from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
 from django_pgbroker.operations.queries.job_detail import SHOWN_ROWS, find_job, find_job_secrets, read_job, redact_row
-from django_pgbroker.operations.queries.job_list import (
-    has_default_period,
-    job_exists,
-    list_jobs,
-    read_search,
-    search_jobs,
-)
+from django_pgbroker.operations.queries.job_finder import has_default_period, read_search, search_jobs
+from django_pgbroker.operations.queries.job_list import job_exists, list_jobs
 from django_pgbroker.operations.queries.job_logs import fetch_stack, read_records
 from django_pgbroker.presenters.job_logs import explain_empty_log
 from django_pgbroker.registry import registry

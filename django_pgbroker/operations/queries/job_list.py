@@ -3,43 +3,32 @@
 Counts and orderings that no index covers are estimated from a fixed number of table pages.
 """
 
-from collections.abc import Iterator
+from collections.abc import Mapping
 from dataclasses import replace
-from datetime import timedelta
-from itertools import islice
 from typing import Any, cast
 
-from django.db import DataError
-from django.db.models import Case, F, IntegerField, Model, Q, QuerySet, When
+from django.db.models import Model, Q, QuerySet
 
 from django_pgbroker.conf import current_database, get_settings
-from django_pgbroker.domain.errors import InvalidOption, PgbrokerError, UnknownJobType, UnknownQueue, show_value
+from django_pgbroker.domain.errors import InvalidOption, PgbrokerError, UnknownJobType, UnknownQueue
 from django_pgbroker.domain.job_filter import JobFilter
-from django_pgbroker.domain.job_search import MAX_SEARCH_LENGTH, MAX_TERMS, SEARCH_DAYS, parse_search
-from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
+from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.validation import read_fingerprint
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobType, Queue, Tenant
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.models.index_scan import NO_MATCH, IndexScan, has_id, run_scans, without_sorting
-from django_pgbroker.models.managers import ArchivedJobQuerySet, Left, in_group, in_tenant, of_type
+from django_pgbroker.models.index_scan import without_sorting
+from django_pgbroker.models.managers import ArchivedJobQuerySet, Left, in_group, of_type
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page, read_page
-from django_pgbroker.operations.queries.job_search import (
-    JobSearch,
-    arguments_size,
-    is_untranslatable,
-    last_error,
-    scan_tag,
-)
-from django_pgbroker.operations.queries.lookups import find_id, find_tenant, read_clock
+from django_pgbroker.operations.queries.lookups import find_id
 from django_pgbroker.operations.workflows.group_lookup import resolve_group
 from django_pgbroker.store.doctor import inspect_indexes
 from django_pgbroker.store.leases import find_overdue_jobs
 
 #: The number of characters of an error message that a list reads.
-_ERROR_START = 200
+ERROR_START = 200
 
-_LARGE_COLUMNS = ("arguments", "headers", "result", "error_message", "progress")
+LARGE_COLUMNS = ("arguments", "headers", "result", "error_message", "progress")
 
 _ERROR_FILTERS = ("error", "error_class", "fingerprint", "finished_after", "finished_before")
 
@@ -55,10 +44,6 @@ SAMPLED_PAGES = 200
 
 #: A table is small if it has at most this many rows, and not so many pages that it must be mostly empty space.
 SMALL_TABLE = {"rows": 20_000, "pages": 5_000}
-
-#: The rows that one query of a search checks. A long query would keep vacuum from cleaning up after the workers.
-SEARCH_BATCH = 10_000
-SEARCH_TAGS = 1_000
 
 MAX_OVERDUE = 1_000
 
@@ -101,8 +86,8 @@ def list_jobs(
     else:
         all_jobs = ArchivedJob.objects.using(database)
     jobs = all_jobs.select_related("queue", "job_type", "tenant")
-    jobs = jobs.annotate(read_at=Clock(), error_start=Left("error_message", _ERROR_START))
-    jobs = jobs.defer(*_LARGE_COLUMNS)
+    jobs = jobs.annotate(read_at=Clock(), error_start=Left("error_message", ERROR_START))
+    jobs = jobs.defer(*LARGE_COLUMNS)
     if finished and finished != {JobState.DEAD}:
         jobs = jobs.filter(state__in=finished)
     is_indexed = finished <= {JobState.DEAD} and not _has_unindexed_condition(job_filter)
@@ -129,139 +114,6 @@ def list_jobs(
     return read_page(all_jobs, narrowed, before=before, limit=limit, is_indexed=is_indexed)
 
 
-def search_jobs(
-    text: str,
-    job_filter: JobFilter,
-    *,
-    is_finished: bool = False,
-    before: int | None = None,
-    limit: int = 100,
-    group: int | str | None = None,
-    using: str | None = None,
-) -> Page:
-    """Like ``list_jobs()``, for the live and finished jobs that match a search. Live jobs have their last error.
-
-    It reads in batches until the page is full or no jobs are left, so only the last page is short.
-
-    Raises:
-        InvalidOption: The search is empty or too long, or the filter has live states and a condition on finishing.
-    """
-    database, search = using or current_database(), read_search(text)
-    if job_filter.fingerprint is not None:
-        job_filter = replace(job_filter, states=(JobState.DEAD.label,))
-    is_finished = is_finished or job_filter.is_about_the_end
-    states = job_filter.chosen_states or (FINISHED_STATES if is_finished else frozenset(JobState))
-    if states & LIVE_STATES:
-        _check_applies_to_live(job_filter)
-    group_id = None if group is None else resolve_group(open_caller_gateway(database), group, job_filter.tenant).id
-    scanner = _SearchScanner(job_filter, states, group_id, database)
-    if search.by_id and scanner.find(search.by_id, None, 1):
-        search = search.by_id
-    try:
-        ids = scanner.find(search, before, limit + 1)
-    except DataError as error:
-        if not is_untranslatable(error):
-            raise
-        ids = []
-    return Page(_load_jobs(ids[:limit], database), ids[limit - 1] if len(ids) > limit else None)
-
-
-def read_search(text: str) -> JobSearch:
-    """Parse a search, or raise ``InvalidOption``."""
-    terms = parse_search(text.strip()) if len(text) <= MAX_SEARCH_LENGTH else []
-    if not 0 < len(terms) <= MAX_TERMS:
-        raise InvalidOption(
-            f"A search must have 1 to {MAX_TERMS} words and at most {MAX_SEARCH_LENGTH:,} characters, got "
-            f"{show_value(text)}. Put a phrase in quotes."
-        )
-    if any(char == "\x00" or "\ud800" <= char <= "\udfff" for char in text):
-        raise InvalidOption(f"A search cannot contain NUL characters or invalid Unicode, got {show_value(text)}.")
-    return JobSearch(terms, can_view_executions=True)
-
-
-def has_default_period(search: JobSearch, job_filter: JobFilter) -> bool:
-    """Return whether the search covers only the last ``SEARCH_DAYS`` of finished jobs, apart from tagged ones."""
-    times = (job_filter.created_after, job_filter.created_before, job_filter.finished_after, job_filter.finished_before)
-    return not (search.indexed_term or any(times))
-
-
-class _SearchScanner:
-    """Finds the IDs of matching jobs by scanning each table, and the index of tags, in ID order."""
-
-    def __init__(self, job_filter: JobFilter, states: frozenset[JobState], group_id: int | None, database: str) -> None:
-        self._filter, self._group_id, self._database = job_filter, group_id, database
-        self._condition = _build_condition(job_filter, database) & Q(state__in=states)
-        if group_id is not None:
-            self._condition &= Q(run_group_id=group_id)
-        self._tenant_id = job_filter.tenant and find_tenant(job_filter.tenant, database)
-        live, archive = Job.objects.using(database), ArchivedJob.objects.using(database)
-        # Live jobs come first, so that a job that finishes during the search is still found.
-        tables = [
-            (live.filter(state=JobState.RUNNING) if states & LIVE_STATES == {JobState.RUNNING} else live, LIVE_STATES),
-            (archive.exclude(state=JobState.DEAD), FINISHED_STATES - {JobState.DEAD}),
-            (archive.filter(state=JobState.DEAD), {JobState.DEAD}),
-        ]
-        self._tables: list[QuerySet[Any, Any]] = [rows for rows, own_states in tables if states & own_states]
-
-    def find(self, search: JobSearch, before: int | None, count: int) -> list[int]:
-        """Return the highest ``count`` IDs below ``before``."""
-        ids: list[int] = []
-        for scan in self._list_scans(search):
-            floor = ids[-1] if len(ids) == count else 0
-            found = islice(_walk(replace(scan, start=[before] if before else []), floor), count)
-            ids = sorted({*ids, *found}, reverse=True)[:count]
-        return ids
-
-    def _list_scans(self, search: JobSearch) -> Iterator[IndexScan]:
-        term = search.indexed_term
-        for tag in search.indexed_tags:
-            yield scan_tag(tag, [(rows, self._label(search, rows, [])) for rows in self._tables], SEARCH_TAGS)
-        if term and term.field == "tag":
-            return
-        since = self._filter.finished_after or self._filter.created_after
-        if has_default_period(search, self._filter):
-            since = read_clock(self._database) - timedelta(days=SEARCH_DAYS)
-        for table in self._tables:
-            is_live, rows, pinned = table.model is Job, table, []
-            if term:
-                rows = rows.filter(pk=term.job_id or 0)
-            elif self._group_id is not None:
-                rows, pinned = in_group(rows, self._group_id), ["run_group_id"]
-            elif self._tenant_id and self._tenant_id > 1 and not is_live:
-                rows, pinned = in_tenant(rows, self._tenant_id), ["tenant_id"]
-            if since and not is_live:
-                rows = rows.filter(finished_at__gte=since)  # This skips older partitions.
-            label = self._label(search, rows, search.indexed_tags)
-            yield IndexScan(rows=rows, label=label, limit=SEARCH_BATCH, pinned=pinned, size=arguments_size(is_live))
-
-    def _label(self, search: JobSearch, rows: QuerySet[Any, Any], without_tags: list[str]) -> Case:
-        condition = self._condition & search.condition(rows.model is Job, without_tags)
-        return Case(When(condition, then=F("state")), default=NO_MATCH, output_field=IntegerField())
-
-
-def _walk(scan: IndexScan, floor: int) -> Iterator[int]:
-    """Yield the IDs of the matching rows, highest first, until the scan ends or passes ``floor``."""
-    while True:
-        [result] = run_scans({"jobs": scan}).values()
-        yield from sorted(result.labels, reverse=True)
-        if result.is_complete or result.last_key[0] <= floor:
-            return
-        scan = replace(scan, start=result.last_key)
-
-
-def _load_jobs(ids: list[int], database: str) -> tuple[Any, ...]:
-    start = Left("error_message", _ERROR_START)
-    live = Job.objects.using(database).prefetch_related("worker")
-    live = live.annotate(error_class=last_error(F("error_class")), error_start=last_error(start))
-    finished = ArchivedJob.objects.using(database).annotate(error_start=start).defer(*_LARGE_COLUMNS)
-    jobs = {
-        job.pk: job
-        for rows in (live, finished)
-        for job in rows.select_related("queue", "job_type", "tenant").annotate(read_at=Clock()).filter(has_id(ids))
-    }
-    return tuple(jobs[pk] for pk in ids if pk in jobs)
-
-
 def _read_members(  # noqa: PLR0917
     all_jobs: QuerySet[Any, Any],
     jobs: QuerySet[Any, Any],
@@ -283,14 +135,14 @@ def _read_members(  # noqa: PLR0917
     )
 
 
-def _check_applies_to_live(job_filter: JobFilter) -> None:
+def check_applies_to_live(job_filter: JobFilter) -> None:
     for name in _ERROR_FILTERS:
         if getattr(job_filter, name) is not None:
             raise InvalidOption(f"{name} only applies to finished jobs. Choose a finished state, such as 'dead'.")
 
 
 def _list_live(job_filter: JobFilter, database: str, before: int | None, limit: int, group: int | str | None) -> Page:
-    _check_applies_to_live(job_filter)
+    check_applies_to_live(job_filter)
     all_jobs = Job.objects.using(database)
     jobs = all_jobs.with_names().prefetch_related("worker").annotate(read_at=Clock())
     states = job_filter.chosen_states
@@ -312,15 +164,21 @@ def _has_unindexed_condition(job_filter: JobFilter) -> bool:
 
 
 def _apply_filter(jobs: QuerySet[Any, Any], job_filter: JobFilter, database: str) -> QuerySet[Any, Any]:
-    return jobs.filter(_build_condition(job_filter, database))
+    return jobs.filter(build_condition(job_filter, find_filter_ids(job_filter, database)))
 
 
-def _build_condition(job_filter: JobFilter, database: str) -> Q:
-    condition = Q()
-    for attribute, model, error, noun in _NAMES:
-        name = getattr(job_filter, attribute)
-        if name is not None:
-            condition &= Q(**{f"{attribute}_id": find_id(model, name, error, noun, database)})
+def find_filter_ids(job_filter: JobFilter, database: str) -> dict[str, Any]:
+    """Return the IDs of the filter's queue, job type and tenant, by column."""
+    return {
+        f"{attribute}_id": find_id(model, name, error, noun, database)
+        for attribute, model, error, noun in _NAMES
+        if (name := getattr(job_filter, attribute)) is not None
+    }
+
+
+def build_condition(job_filter: JobFilter, ids: Mapping[str, int]) -> Q:
+    """``ids`` is the result of ``find_filter_ids()``."""
+    condition = Q(**ids)
     if (error_class := job_filter.error_class) is not None:
         condition &= Q(error_class=error_class) | Q(error_class__endswith=f".{error_class}")
     lookups = {
