@@ -138,14 +138,3 @@ def test_the_command_searches_everything_in_bounded_queries(jobs, statistics):
             assert len(search_jobs(text, JobFilter()).rows) == count, text
         for query in {each["sql"] for each in captured[:3] + captured[-4:]}:
             assert count_rows(query) <= 60_000, query
-
-
-@pytest.mark.parametrize("statistics", STATISTICS)
-@pytest.mark.parametrize(
-    ("job_filter", "count"), [(JobFilter(("parked",)), 0), (JobFilter(("pending",), queue="rare"), 3)]
-)
-def test_the_command_uses_the_index_of_a_rare_state_or_queue(jobs, statistics, job_filter, count):
-    set_statistics(statistics)
-    before = total_rows_read()
-    assert len(search_jobs("receipt", job_filter).rows) == count
-    assert total_rows_read() - before <= 5_000

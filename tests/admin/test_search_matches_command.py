@@ -146,3 +146,15 @@ def test_pages_are_in_id_order_whichever_index_is_read(monkeypatch, rows_per_sta
     rest = search("receipt", "--after", str(first[-1]), *options.split())
 
     assert first + rest == newest_first(*matches)
+
+
+@pytest.mark.parametrize("options", ["--state scheduled", "--queue rare"])
+def test_a_rare_state_or_queue_is_found_without_reading_the_backlog(
+    monkeypatch, django_assert_max_num_queries, options
+):
+    monkeypatch.setattr(job_finder, "SEARCH_BATCH", 2)
+    rare = JobFactory(scheduled=True, queue__name="rare")
+    JobFactory.create_batch(100)
+
+    with django_assert_max_num_queries(45):
+        assert search("receipt", *options.split()) == [rare.pk]
