@@ -12,8 +12,6 @@ from django_pgbroker.store.limits.admission import (
     wake_misplaced_jobs,
 )
 from django_pgbroker.store.limits.deduplication import PrunePosition, prune_keys
-from django_pgbroker.store.limits.fair_queues import index_fair_heads
-from django_pgbroker.store.limits.quotas import prune_enqueue_counts
 
 
 class LimitSweeper(OnDemandTask):
@@ -70,7 +68,7 @@ class FairIndexer(OnDemandTask):
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Check the first ``batch`` pending jobs of each fair queue."""
-        indexed = index_fair_heads(gateway, batch)
+        indexed: dict[str, int] = dict(gateway.fetch("index_fair_heads", {"batch": batch}))
         return TickResult(sum(indexed.values()), woken_queues=frozenset(indexed))
 
 
@@ -88,5 +86,5 @@ class JobKeyPruner(MaintenanceTask):
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Check the next ``batch`` keys, and delete up to ``batch`` counts."""
         keys, self._position = prune_keys(gateway, self._position or PrunePosition(), batch)
-        counts = prune_enqueue_counts(gateway, batch)
+        counts = gateway.execute("prune_enqueue_counts", {"batch": batch})
         return TickResult(keys + counts, has_more=self._position is not None or counts >= batch)

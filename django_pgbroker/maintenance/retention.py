@@ -30,7 +30,6 @@ from django_pgbroker.runtime.payloads import delete_file
 from django_pgbroker.store.database_roles import require_worker_access
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.job_locks import find_existing
-from django_pgbroker.store.job_logs import prune_logs
 from django_pgbroker.store.partitions import OldPartition
 from django_pgbroker.store.payloads import find_used_files
 from django_pgbroker.store.personal_data.holds import lock_holds
@@ -46,32 +45,23 @@ from django_pgbroker.store.retention import (
     purge_batch,
     refresh_passes,
     reserve_partition,
-    save_pass,
 )
 from django_pgbroker.store.statistics import prune_stat_summary, prune_stats
 from django_pgbroker.store.tenant_retention import split_by_hold
 from django_pgbroker.store.workers import prune_workers
-from django_pgbroker.store.workflows.pruning import (
-    PruneResult,
-    prune_edges,
-    prune_job_names,
-    prune_run_groups,
-    prune_schedule_runs,
-    prune_signals,
-    prune_tags,
-)
+from django_pgbroker.store.workflows.pruning import PruneResult, prune
 
 #: The maximum number of partitions to drop per tick, so that other tasks can run in between.
 _PARTITIONS_PER_TICK = 8
 
-#: The steps of ``WorkflowPruner``. Edges come first, because a group is kept while an edge refers to it.
-_WORKFLOW_PRUNERS: tuple[Callable[[Gateway, int, int, int], PruneResult], ...] = (
-    prune_edges,
-    prune_job_names,
-    prune_signals,
-    prune_run_groups,
-    prune_schedule_runs,
-    prune_tags,
+#: The statements of ``WorkflowPruner``. Edges come first, because a group is kept while an edge refers to it.
+_WORKFLOW_PRUNERS = (
+    "prune_edges",
+    "prune_job_names",
+    "prune_signals",
+    "prune_run_groups",
+    "prune_schedule_runs",
+    "prune_tags",
 )
 
 _EARLIEST = datetime.min.replace(tzinfo=UTC)
@@ -104,7 +94,7 @@ class HistoryPruner(MaintenanceTask):
         for partition in partitions:
             if progress := _find_next_pass(policy, partition, passes.get(partition.name), now):
                 changed, progress = purge_batch(gateway, policy, partition, progress, batch)
-                save_pass(gateway, work, partition, progress)
+                gateway.execute("save_retention_pass", {"name": partition.name, "policy": work, **progress._asdict()})
                 return TickResult(changed, has_more=True)
         return TickResult(0)
 
@@ -171,7 +161,7 @@ def _prune_schedule_runs_now(gateway: Gateway, days: int | None) -> None:
     while days is not None:
         with gateway.transaction():
             lock_holds(gateway)
-            after = prune_schedule_runs(gateway, after, days, WorkflowPruner.batch_size).reached
+            after = prune(gateway, "prune_schedule_runs", after, days, WorkflowPruner.batch_size).reached
         if not after:
             return
 
@@ -181,7 +171,7 @@ def _prune_logs(gateway: Gateway, batch: int) -> int:
     if days is None:
         return 0
     lock_holds(gateway)
-    return prune_logs(gateway, days, batch)
+    return gateway.execute("prune_logs", {"days": days, "batch": batch})
 
 
 def _prune_audit_log(gateway: Gateway, batch: int) -> int:
@@ -351,13 +341,13 @@ class WorkflowPruner(MaintenanceTask):
         if policy.occurrence_days is None:
             return TickResult(0)
         lock_holds(gateway)
-        periods: dict[object, int | None] = {prune_signals: policy.days, prune_schedule_runs: policy.occurrence_days}
+        periods = {"prune_signals": policy.days, "prune_schedule_runs": policy.occurrence_days}
         rows = 0
-        for number, prune in enumerate(_WORKFLOW_PRUNERS):
+        for number, statement in enumerate(_WORKFLOW_PRUNERS):
             if not self._is_done[number]:
                 # Rows that belong to jobs are only left behind when a partition is dropped.
-                days = periods.get(prune, policy.partition_days)
-                pruned = prune(gateway, self._reached[number], days, batch) if days else PruneResult(0, 0)
+                days = periods.get(statement, policy.partition_days)
+                pruned = prune(gateway, statement, self._reached[number], days, batch) if days else PruneResult(0, 0)
                 rows += pruned.rows
                 self._reached[number] = pruned.reached
                 self._is_done[number] = not pruned.reached

@@ -109,7 +109,7 @@ def _collect_queues(samples: Samples, queues: list[metrics.QueueMetrics], labels
 
 def _collect_totals(samples: Samples, gateway: Gateway, queues: Mapping[int, str]) -> None:
     totals = metrics.read_totals(gateway)
-    job_types = metrics.read_job_type_names(gateway, MAX_JOB_TYPES)
+    job_types: dict[int, str] = dict(gateway.fetch("list_first_job_types", {"first": MAX_JOB_TYPES}))
     pairs = set()
     for queue_id, job_type_id, measure, bucket, jobs, microseconds in totals:
         if queue_id not in queues:

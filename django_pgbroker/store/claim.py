@@ -204,11 +204,6 @@ def find_job_status(gateway: Gateway, job_id: int) -> ManualRunStatus | None:
     return None
 
 
-def promote_one_job(gateway: Gateway, job_id: int) -> None:
-    """Make a job pending now if it is scheduled."""
-    gateway.execute("promote_one_job", {"id": job_id})
-
-
 def claim_one_job(gateway: Gateway, job_id: int, worker_id: int, lease_seconds: float) -> ClaimedJob | None:
     """Claim one pending job. If that fails, return ``None``, and ``find_job_status()`` shows why.
 

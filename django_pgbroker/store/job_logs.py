@@ -39,10 +39,5 @@ def save_logs(gateway: Gateway, updates: Sequence[LogUpdate]) -> set[tuple[int, 
     return set(gateway.fetch("save_logs", {"updates": json.dumps(encoded, ensure_ascii=False)}))
 
 
-def prune_logs(gateway: Gateway, days: int, batch: int) -> int:
-    """Delete up to ``batch`` lines that are older than ``days``. Call ``lock_holds()`` first."""
-    return gateway.execute("prune_logs", {"days": days, "batch": batch})
-
-
 def request_stack(gateway: CallerGateway, worker_id: int, lease_token: int) -> None:
     gateway.execute("request_stack", {"worker_id": worker_id, "token": lease_token})

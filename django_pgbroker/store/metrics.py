@@ -64,9 +64,5 @@ def read_tenant_depths(gateway: Gateway, first: int, named: Iterable[str]) -> li
     return gateway.fetch("read_tenant_depths", {"bound": ROW_BOUND, "first": first, "named": list(named)})
 
 
-def read_job_type_names(gateway: Gateway, first: int) -> dict[int, str]:
-    return dict(gateway.fetch("list_first_job_types", {"first": first}))
-
-
 def try_exporter_lock(gateway: Gateway) -> bool:
     return bool(gateway.fetch_one("try_session_lock", {"key": advisory_lock_key("metrics")})[0])

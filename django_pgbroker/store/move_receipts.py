@@ -21,10 +21,6 @@ def make_digest(*parts: bytes) -> str:
     return blake2b(b"".join(b"%d:%s" % (len(part), part) for part in parts), digest_size=12).hexdigest()
 
 
-def lock_receipts(gateway: CallerGateway) -> None:
-    gateway.fetch("lock_move_receipts")
-
-
 def find_receipts(gateway: CallerGateway, digests: Collection[str]) -> list[Receipt]:
     rows = gateway.fetch("find_move_receipts", {"digests": array_of_texts(digests)})
     return [Receipt(key.hex[:24], int(key.hex[24:], 16)) for (key,) in rows]

@@ -69,16 +69,6 @@ def record_step(
     return bool(gateway.fetch_guarded("record_step", params))
 
 
-def delete_steps(gateway: CallerGateway, job_id: int) -> int:
-    """Delete the steps and the cursor of a locked job that is not running, and return their number."""
-    return gateway.execute("delete_steps", {"id": job_id})
-
-
-def archive_progress(gateway: CallerGateway, job_id: int) -> None:
-    """Move progress that the completing transaction could not see to the archived job."""
-    gateway.execute("archive_progress", {"id": job_id})
-
-
 def record_cursor(gateway: CallerGateway, job_id: int, lease_token: int, cursor: str) -> bool:
     """Like ``record_step()``, without the help of the job's worker. Don't call it in a handler's transaction."""
     with gateway.all_or_nothing(read_committed=True):

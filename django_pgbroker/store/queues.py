@@ -65,11 +65,6 @@ def find_job_writers(gateway: CallerGateway) -> frozenset[str]:
     return frozenset(str(transaction) for (transaction,) in gateway.fetch_guarded("find_job_writers"))
 
 
-def move_to_front(gateway: CallerGateway, job_id: int) -> None:
-    """Make a waiting job the next in its queue. Reordering the queue leaves it there."""
-    gateway.execute("move_to_front", {"id": job_id})
-
-
 def find_paused_reorders(gateway: Gateway) -> dict[int, str]:
     """Return the IDs of the reorder jobs in paused queues, each with the queue that it would reorder."""
     return dict(gateway.fetch("find_paused_reorders", {"job_type": REORDER_JOB_TYPE}))

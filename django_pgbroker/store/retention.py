@@ -201,10 +201,6 @@ def refresh_passes(gateway: Gateway, work: str, partitions: list[JobPartition]) 
     return {name: Pass(*row) for name, *row in gateway.fetch("refresh_retention_passes", params)}
 
 
-def save_pass(gateway: Gateway, work: str, partition: JobPartition, progress: Pass) -> None:
-    gateway.execute("save_retention_pass", {"name": partition.name, "policy": work, **progress._asdict()})
-
-
 def resume_task_pass(gateway: Gateway, name: str, work: str, start: Sequence[int], pause: timedelta) -> Sequence[int]:
     """Return the position at which a task continues, which is ``start`` for a new pass and empty if none is due."""
     params = {"name": name, "work": work, "start": json.dumps(start), "seconds": pause.total_seconds()}

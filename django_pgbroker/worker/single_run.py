@@ -21,7 +21,7 @@ from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.runtime.db.notifier import notify_workers
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.runtime.stopping import Stopping
-from django_pgbroker.store.claim import ManualRunStatus, claim_one_job, find_job_status, promote_one_job
+from django_pgbroker.store.claim import ManualRunStatus, claim_one_job, find_job_status
 from django_pgbroker.store.leases import record_starts
 from django_pgbroker.worker.control import WorkerLink
 from django_pgbroker.worker.cycle import run_cycle_safely
@@ -118,7 +118,7 @@ class SingleRun:
         gateway = session.gateway
         with gateway.transaction():
             if self._ignores_due_time:
-                promote_one_job(gateway, self._job_id)
+                gateway.execute("promote_one_job", {"id": self._job_id})
             claim = claim_one_job(gateway, self._job_id, session.worker_id, self._options.settings.lease_seconds)
             if claim is None:
                 found = find_job_status(gateway, self._job_id)

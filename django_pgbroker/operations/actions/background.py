@@ -19,7 +19,7 @@ from django_pgbroker.operations.enqueue.api import enqueue_jobs
 from django_pgbroker.operations.enqueue.prepare import prepare_job
 from django_pgbroker.registry import registry
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.queues import find_queue_status, find_served_queues, move_to_front
+from django_pgbroker.store.queues import find_queue_status, find_served_queues
 from django_pgbroker.tenancy import active_scope, choose_tenant, tenant
 
 
@@ -36,7 +36,7 @@ def run_in_background(
     with tenant(choose_tenant(None)):
         job_id = enqueue_jobs([prepare_job(job_type, bound, options, gateway.alias, own_headers=headers)])[0].id
         with gateway.all_or_nothing(read_committed=True):
-            move_to_front(gateway, job_id)
+            gateway.execute("move_to_front", {"id": job_id})
     return ActionReport(action.name, background_job_id=job_id, blocked_reason=_describe_blocked_reason(gateway, queue))
 
 

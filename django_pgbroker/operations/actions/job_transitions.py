@@ -41,7 +41,7 @@ from django_pgbroker.store.enqueue import write_json
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.job_locks import LockedJob
 from django_pgbroker.store.personal_data.holds import lock_holds
-from django_pgbroker.store.progress import delete_steps, find_steps
+from django_pgbroker.store.progress import find_steps
 from django_pgbroker.store.workflows.dependents import update_dependents
 from django_pgbroker.store.workflows.redrive import (
     find_unredrivable,
@@ -205,7 +205,7 @@ def _edit(gateway: CallerGateway, jobs: Sequence[LockedJob], options: Options, a
         return BatchResult([], {}, unchanged=reason)
     after: dict[str, Any] = {}
     if find_steps(gateway, job.id) and not has_same_arguments(declared, job.tenant, *payloads):
-        after["deleted_steps"] = delete_steps(gateway, job.id)
+        after["deleted_steps"] = gateway.execute("delete_steps", {"id": job.id})
     arguments = offload(gateway, job.id, job.job_type, arguments)
     store.edit_job(gateway, job.id, arguments, declared.version, is_dead_letter=job.state.is_finished)
     old, new = (

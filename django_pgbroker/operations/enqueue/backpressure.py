@@ -14,7 +14,7 @@ from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.limits.quotas import is_large_quota
 from django_pgbroker.runtime.clocks import read_uptime
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.limits.quotas import find_enqueue_delay, measure, record_enqueues
+from django_pgbroker.store.limits.quotas import find_enqueue_delay, measure
 
 _SLOW_SECONDS = 0.02
 #: A process reuses a measurement for this multiple of the time it took, so it spends about 5% of its time measuring.
@@ -94,7 +94,7 @@ def record_usage(gateway: CallerGateway, demands: Sequence[Demand]) -> None:
     """Count jobs that have just been inserted."""
     for demand in demands:
         if demand.period is not None:
-            record_enqueues(gateway, demand.name, demand.amount, demand.period)
+            gateway.execute("record_enqueues", {"name": demand.name, "jobs": demand.amount, "period": demand.period})
         if measurement := _measurements.get((gateway.alias, demand.quota, demand.name)):
             measurement.used += demand.amount
 

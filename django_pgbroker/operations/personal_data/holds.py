@@ -16,7 +16,7 @@ from django_pgbroker.operations.personal_data.request import (
     open_for_all_tenants,
 )
 from django_pgbroker.runtime.names import create_missing_tenant
-from django_pgbroker.store.personal_data.holds import Hold, find_holds, place_hold, release_hold
+from django_pgbroker.store.personal_data.holds import Hold, find_holds, place_hold
 
 
 def list_holds(alias: str) -> list[Hold]:
@@ -39,7 +39,7 @@ def set_hold(alias: str, actor: Actor, tenant: str, *, is_held: bool) -> bool:
         if is_held:
             is_changed = place_hold(gateway, tenant_id, actor.name, actor.reason)
         else:
-            is_changed = release_hold(gateway, tenant_id)
+            is_changed = bool(gateway.execute("release_legal_hold", {"tenant_id": tenant_id}))
         if is_changed:
             # An entry without a tenant is hidden from the tenant's own staff.
             replace(request, tenant_id=None).audit(PLACE_HOLD if is_held else RELEASE_HOLD)

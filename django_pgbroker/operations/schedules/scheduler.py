@@ -16,6 +16,7 @@ from typing import NamedTuple
 from django_pgbroker.domain.schedules.planning import DueSchedule
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.schedules.tick_transaction import ScheduleTick, TickTransaction
+from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.errors import is_lock_timeout
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.maintenance import try_task_lock
@@ -23,7 +24,6 @@ from django_pgbroker.store.schedules.occurrences import (
     DueSchedules,
     find_due_schedules,
     lock_schedules_if_due,
-    wake_failed_schedules,
 )
 from django_pgbroker.store.sessions import limit_scheduler_transaction
 
@@ -131,7 +131,7 @@ class _Tick:
         try:
             with self._transaction():
                 if self._skips_backoff:
-                    wake_failed_schedules(self._gateway, batch)
+                    self._gateway.execute("wake_failed_schedules", {"ids": array_of_integers(batch)})
                 locked = lock_schedules_if_due(self._gateway, batch)
                 if len(batch) == 1:
                     work.add_single(locked)

@@ -34,8 +34,6 @@ from django_pgbroker.store.schedules.definitions import (
     FoundSchedule,
     NewSchedule,
     lock_declared_schedules,
-    remove_schedule,
-    rename_schedule,
     restore_schedule,
 )
 
@@ -182,7 +180,7 @@ def _list_former_keys(declared: DeclaredSchedule) -> list[tuple[str, str]]:
 
 
 def _rename(run: ActionRun, found: FoundSchedule, name: str) -> FoundSchedule:
-    rename_schedule(run.gateway, found.id, name)
+    run.gateway.execute("rename_schedule", {"id": found.id, "name": name})
     audit_change(run, found, {"name": found.name}, {"name": name})
     return found._replace(name=name)
 
@@ -247,6 +245,6 @@ def _check(declared: DeclaredSchedule, found: FoundSchedule | None, requester: A
 def _remove(run: ActionRun, undeclared: Iterable[FoundSchedule], report: SyncReport) -> None:
     for each in undeclared:
         if each.removed_at is None:
-            remove_schedule(run.gateway, each.id)
+            run.gateway.execute("remove_schedule", {"id": each.id})
             audit_change(run, each, {"is_removed": False}, {"is_removed": True})
             report.removed.append(each.name)

@@ -3,7 +3,7 @@
 from collections.abc import Collection
 
 from django_pgbroker.store.arrays import array_of_integers, array_of_texts
-from django_pgbroker.store.gateway import CallerGateway, Gateway
+from django_pgbroker.store.gateway import CallerGateway
 
 _BATCH = 5_000
 
@@ -17,8 +17,3 @@ def set_fair_queues(gateway: CallerGateway, queues: Collection[str], fair: Colle
     while after is not None:
         with gateway.all_or_nothing(read_committed=True):
             [(after,)] = gateway.fetch("index_fair_jobs", {"queue_ids": queue_ids, "after": after, "batch": _BATCH})
-
-
-def index_fair_heads(gateway: Gateway, batch: int) -> dict[str, int]:
-    """Index the jobs that ``set_fair_queues`` could not see or lock, and return their number by queue."""
-    return dict(gateway.fetch("index_fair_heads", {"batch": batch}))

@@ -33,7 +33,3 @@ def place_hold(gateway: CallerGateway, tenant_id: int, actor: str, reason: str) 
     for key in (PARTITION_LOCK, HOLD_LOCK):
         gateway.execute("wait_for_lock", {"key": key, "is_shared": False})
     return bool(gateway.execute("place_legal_hold", {"tenant_id": tenant_id, "actor": actor, "reason": reason}))
-
-
-def release_hold(gateway: CallerGateway, tenant_id: int) -> bool:
-    return bool(gateway.execute("release_legal_hold", {"tenant_id": tenant_id}))

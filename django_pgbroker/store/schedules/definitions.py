@@ -135,11 +135,6 @@ def lock_declared_schedules(
     )
 
 
-def remove_schedule(gateway: CallerGateway, schedule_id: int) -> None:
-    """Mark a schedule as removed from the code, which stops it."""
-    gateway.execute("remove_schedule", {"id": schedule_id})
-
-
 def restore_schedule(
     gateway: CallerGateway, schedule_id: int, definition: str, counts_from: datetime, next_run_at: datetime | None
 ) -> None:
@@ -148,8 +143,3 @@ def restore_schedule(
         "restore_schedule",
         {"id": schedule_id, "definition": definition, "counts_from": counts_from, "next_run_at": next_run_at},
     )
-
-
-def rename_schedule(gateway: CallerGateway, schedule_id: int, name: str) -> None:
-    """Rename a schedule that this transaction has locked."""
-    gateway.execute("rename_schedule", {"id": schedule_id, "name": name})

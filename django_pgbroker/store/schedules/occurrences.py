@@ -173,11 +173,6 @@ def find_failed_schedules(gateway: Gateway) -> set[tuple[int, datetime]]:
     return set(gateway.fetch("find_failed_schedules"))
 
 
-def wake_failed_schedules(gateway: CallerGateway, ids: Collection[int]) -> None:
-    """Make these schedules due. If the transaction rolls back, they keep their retry delay."""
-    gateway.execute("wake_failed_schedules", {"ids": array_of_integers(ids)})
-
-
 def find_last_runs(gateway: CallerGateway, schedule_ids: Collection[int]) -> list[int]:
     """Return the ID of each schedule's latest occurrence. The ORM would need one query per schedule."""
     return [run_id for (run_id,) in gateway.fetch("find_last_runs", {"ids": array_of_integers(schedule_ids)})]

@@ -1,8 +1,4 @@
-"""Delete old edges, job names, tags, signals, run groups and occurrences.
-
-Each function scans ``batch`` rows after the ID ``after`` and only deletes rows that are older than ``days``. Call
-``lock_holds()`` first.
-"""
+"""Delete old edges, job names, tags, signals, run groups and occurrences."""
 
 from typing import NamedTuple
 
@@ -19,36 +15,9 @@ class PruneResult(NamedTuple):
     reached: int
 
 
-def prune_edges(gateway: Gateway, after: int, days: int, batch: int) -> PruneResult:
-    """Delete the edges of deleted jobs."""
-    return _read(gateway.fetch_one("prune_edges", {"after": after, "days": days, "batch": batch}))
-
-
-def prune_job_names(gateway: Gateway, after: int, days: int, batch: int) -> PruneResult:
-    """Delete the names of deleted jobs, so that they can be used again."""
-    return _read(gateway.fetch_one("prune_job_names", {"after": after, "days": days, "batch": batch}))
-
-
-def prune_tags(gateway: Gateway, after: int, days: int, batch: int) -> PruneResult:
-    """Delete the tags of deleted jobs. ``after`` is a job ID."""
-    return _read(gateway.fetch_one("prune_tags", {"after": after, "days": days, "batch": batch}))
-
-
-def prune_signals(gateway: Gateway, after: int, days: int, batch: int) -> PruneResult:
-    return _read(gateway.fetch_one("prune_signals", {"after": after, "days": days, "batch": batch}))
-
-
-def prune_run_groups(gateway: Gateway, after: int, days: int, batch: int) -> PruneResult:
-    """Delete finished groups that have no members, nested groups or edges left."""
-    return _read(gateway.fetch_one("prune_run_groups", {"after": after, "days": days, "batch": batch}))
-
-
-def prune_schedule_runs(gateway: Gateway, after: int, days: int, batch: int) -> PruneResult:
-    """Delete occurrences whose job or run group has finished, except the latest of each schedule."""
-    params = {"after": after, "days": days, "kept": KEPT_OCCURRENCES, "batch": batch}
-    return _read(gateway.fetch_one("prune_schedule_runs", params))
-
-
-def _read(row: tuple[int | None, int]) -> PruneResult:
-    reached, rows = row
+def prune(gateway: Gateway, statement: str, after: int, days: int, batch: int) -> PruneResult:
+    """Scan ``batch`` rows after the ID ``after``, and delete those older than ``days``. Call ``lock_holds()`` first."""
+    reached, rows = gateway.fetch_one(
+        statement, {"after": after, "days": days, "kept": KEPT_OCCURRENCES, "batch": batch}
+    )
     return PruneResult(int(rows), int(reached or 0))

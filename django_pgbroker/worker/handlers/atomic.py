@@ -23,7 +23,6 @@ from django_pgbroker.store.atomic_jobs import CANCELLED, STALE, JobSavepoint, Jo
 from django_pgbroker.store.errors import find_sqlstate
 from django_pgbroker.store.gateway import CallerGateway, autocommit
 from django_pgbroker.store.leases import extend_lease
-from django_pgbroker.store.progress import archive_progress
 from django_pgbroker.worker.handlers.debugger import is_debugging_allowed
 from django_pgbroker.worker.handlers.link import Directory, JobLink
 
@@ -116,7 +115,7 @@ class _AtomicRun:
             telemetry.error("job.raised_after_commit", message, exc_info=error, about=about, token=claim.lease_token)
         if self._has_progress:
             with suppress(Error):
-                archive_progress(self._gateway, claim.id)
+                self._gateway.execute("archive_progress", {"id": claim.id})
         return result
 
     def _extend_lease(self) -> None:

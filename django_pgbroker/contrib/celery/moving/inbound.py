@@ -101,7 +101,7 @@ def _store(gateway: CallerGateway, source: Source, tasks: Mapping[Held, _Task]) 
     receipts: dict[Held, Receipt] = {}
     new: dict[Receipt, NewJob] = {}
     with gateway.all_or_nothing(_LOCK_MILLISECONDS), committing_with_receivers(gateway):
-        move_receipts.lock_receipts(gateway)
+        gateway.fetch("lock_move_receipts")
         unused = move_receipts.find_receipts(gateway, {task.digest for task in tasks.values()})
         # Another move may have stored and removed a message since it was read, and then deleted its receipt.
         for held in source.list_still_held(list(tasks)):
