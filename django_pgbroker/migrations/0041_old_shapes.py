@@ -41,6 +41,8 @@ class Migration(migrations.Migration):
     dependencies = [("django_pgbroker", "0040_worker_delays")]
 
     operations = [
+        # First, because Django takes a while to build the models, and the next operation blocks workers.
+        migrations.RunPython(rename_permissions, migrations.RunPython.noop),
         SchemaChange(
             "0041_old_shapes",
             migration="0041_old_shapes",
@@ -52,5 +54,4 @@ class Migration(migrations.Migration):
                 ),
             ],
         ),
-        migrations.RunPython(rename_permissions, migrations.RunPython.noop),
     ]

@@ -10,6 +10,7 @@ import pytest
 from django.apps import apps
 from django.core.management import call_command
 from django.db import OperationalError, connections
+from django.db.migrations import RunPython
 from django.db.migrations.executor import MigrationExecutor
 from django.db.migrations.loader import MigrationLoader
 
@@ -125,16 +126,16 @@ def test_migrate_times_out_instead_of_blocking_workers(database: Database) -> No
     assert database.tables() == TABLES
 
 
-def test_every_migration_operation_is_a_schema_change() -> None:
+def test_every_migration_ends_with_its_schema_change() -> None:
     loader = MigrationLoader(None)
     ours = [migration for (app, _), migration in loader.disk_migrations.items() if app == "django_pgbroker"]
 
     assert ours
     for migration in ours:
-        assert migration.operations
-        for operation in migration.operations:
-            assert isinstance(operation, SchemaChange)
-            assert operation.migration == migration.name
+        *others, change = migration.operations
+        assert isinstance(change, SchemaChange)
+        assert change.migration == migration.name
+        assert all(isinstance(each, SchemaChange | RunPython) for each in others)
 
 
 def test_every_script_is_named_after_its_migration_and_has_a_reverse() -> None:

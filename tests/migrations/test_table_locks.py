@@ -28,7 +28,7 @@ WAITING = "select exists (select from pg_stat_activity where datname = current_d
 
 def read_changes():
     migrations = MigrationLoader(None).disk_migrations
-    changes = [migrations[key].operations[0] for key in sorted(migrations) if key[0] == "django_pgbroker"]
+    changes = [migrations[key].operations[-1] for key in sorted(migrations) if key[0] == "django_pgbroker"]
     return changes[FIRST_RELEASE:]
 
 
