@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from django import forms
+from django.template.defaultfilters import filesizeformat
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
@@ -19,7 +20,6 @@ from django_pgbroker.admin.actions.forms import (
 )
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidArguments, InvalidPayload, PgbrokerError
-from django_pgbroker.domain.formatting import describe_bytes
 from django_pgbroker.models import Tenant
 from django_pgbroker.operations.enqueue.argument_fields import (
     OTHER_ARGUMENTS,
@@ -130,7 +130,7 @@ def describe_omitted(size: int) -> str:
     return _(
         "The stored value is too large to show (%(size)s). Leave blank to keep it. To download it, go back to the "
         "previous page."
-    ) % {"size": describe_bytes(size)}
+    ) % {"size": filesizeformat(size)}
 
 
 def _make_field(field: ArgumentField) -> forms.Field:

@@ -10,6 +10,7 @@ from typing import Any
 from django.apps import apps
 from django.contrib.admin import AdminSite
 from django.http import Http404, HttpRequest, HttpResponse
+from django.template.defaultfilters import filesizeformat
 from django.utils.html import conditional_escape, format_html, format_html_join
 from django.utils.http import content_disposition_header, urlencode
 from django.utils.safestring import SafeData, SafeString
@@ -34,7 +35,7 @@ from django_pgbroker.admin.failures.error_names import name_errors
 from django_pgbroker.admin.schedules.heatmap import draw_heatmap
 from django_pgbroker.admin.workflows.signal_links import send_button
 from django_pgbroker.domain.failures.tracebacks import TRACEBACK_LIMIT
-from django_pgbroker.domain.formatting import describe_bytes, describe_seconds
+from django_pgbroker.domain.formatting import describe_seconds
 from django_pgbroker.models import ErrorGroup
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.schedules.history import Heatmap
@@ -112,7 +113,7 @@ def _download_link(section: Section, full_text: str) -> SafeString:
         '{} <a href="?{}">{}</a>',
         _("Long values are truncated."),
         urlencode({DOWNLOAD: _section_name(section)}),
-        _("Download the full text (%(size)s)") % {"size": describe_bytes(len(full_text.encode()))},
+        _("Download the full text (%(size)s)") % {"size": filesizeformat(len(full_text.encode()))},
     )
 
 

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, override
 from django.contrib import admin
 from django.db.models import Model
 from django.http import HttpRequest
+from django.template.defaultfilters import filesizeformat
 from django.utils.html import format_html
 from django.utils.text import capfirst
 from django.utils.translation import gettext as _
@@ -21,7 +22,7 @@ from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import SET_LIMIT
-from django_pgbroker.domain.formatting import describe_bytes, describe_seconds
+from django_pgbroker.domain.formatting import describe_seconds
 from django_pgbroker.domain.limits.rules import LimitKind
 from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT
 from django_pgbroker.domain.states import JobState
@@ -167,10 +168,10 @@ def _quota_section(tenant: Tenant) -> Section:
     }
     facts = optional(
         (_("Maximum waiting jobs"), options.max_pending),
-        (_("Maximum size of waiting jobs"), options.max_bytes and describe_bytes(options.max_bytes)),
+        (_("Maximum size of waiting jobs"), options.max_bytes and filesizeformat(options.max_bytes)),
         (_("Enqueue rate"), rate),
         (_("Maximum finished jobs"), options.max_history_jobs),
-        (_("Maximum size of finished jobs"), options.max_history_bytes and describe_bytes(options.max_history_bytes)),
+        (_("Maximum size of finished jobs"), options.max_history_bytes and filesizeformat(options.max_history_bytes)),
         (_("Queue"), options.queue),
     )
     remark = _("These come from PGBROKER['TENANTS'].") if facts else _("This tenant has no quotas.")

@@ -1,8 +1,6 @@
-"""Format counts, durations and sizes in English, and mark strings that the admin translates."""
+"""Format counts and durations in English, and mark strings that the admin translates."""
 
 _TIME_UNITS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
-
-_SIZE_UNITS = ("B", "kB", "MB", "GB", "TB")
 
 
 def counted(count: int, singular: str, plural: str = "") -> str:
@@ -54,16 +52,6 @@ def _describe_in_one_unit(seconds: float) -> str:
         if seconds >= 2 * size:
             return f"{int(seconds // size)} {unit}"
     return f"{int(seconds)} s"
-
-
-def describe_bytes(size: int) -> str:
-    """Format a size in binary units: ``512 B``, ``8.0 kB``, ``123 MB``."""
-    amount = float(size)
-    for unit in _SIZE_UNITS:
-        if amount < 1000 or unit == _SIZE_UNITS[-1]:
-            break
-        amount /= 1024
-    return f"{amount:.1f} {unit}" if amount < 10 and unit != "B" else f"{amount:,.0f} {unit}"
 
 
 def gettext_noop(message: str) -> str:

@@ -6,6 +6,7 @@ from urllib.parse import urlencode
 from django.contrib.admin import AdminSite
 from django.core.exceptions import PermissionDenied
 from django.http import HttpRequest
+from django.template.defaultfilters import filesizeformat
 from django.template.response import TemplateResponse
 from django.urls import reverse
 from django.utils import timezone
@@ -21,7 +22,7 @@ from django_pgbroker.admin.queue_cells import read_queue_cells
 from django_pgbroker.admin.themes import is_theme_replaced
 from django_pgbroker.domain.actions import PAUSE_QUEUE, RESUME_QUEUE
 from django_pgbroker.domain.activity import RANGES
-from django_pgbroker.domain.formatting import describe_bytes, describe_seconds
+from django_pgbroker.domain.formatting import describe_seconds
 from django_pgbroker.models import ArchivedJob, Breaker, DeadLetter, ErrorGroup, Execution, Job, Queue, Schedule
 from django_pgbroker.models.managers import in_tenant, replica_alias
 from django_pgbroker.models.state_labels import state_label
@@ -91,9 +92,9 @@ def _history() -> dict[str, Any]:
     forecast = read_forecast(ArchivedJob.objects.all().db)
     return {
         "forecast": forecast,
-        "size": describe_bytes(forecast.bytes),
+        "size": filesizeformat(forecast.bytes),
         "observed": describe_seconds(forecast.observed_seconds),
-        "causes": [(cause, describe_bytes(cause.bytes)) for cause in forecast.causes],
+        "causes": [(cause, filesizeformat(cause.bytes)) for cause in forecast.causes],
     }
 
 

@@ -5,13 +5,13 @@ from argparse import Namespace
 import psycopg
 from django.core.management.base import CommandError, CommandParser
 
-from django_pgbroker.domain.formatting import describe_bytes
 from django_pgbroker.domain.text import make_printable
 from django_pgbroker.management.base import BrokerCommand
 from django_pgbroker.management.errors import ExitCode, printable_message
 from django_pgbroker.management.output.text import write_json
 from django_pgbroker.operations.reindex import IndexChange, ReindexBusy, ReindexInterrupted, reindex
 from django_pgbroker.operations.setup.installation import require_installed
+from django_pgbroker.operations.sizes import describe_bytes
 
 
 class Command(BrokerCommand):

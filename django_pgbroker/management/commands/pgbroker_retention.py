@@ -11,7 +11,7 @@ from psycopg.errors import LockNotAvailable
 
 from django_pgbroker.domain.dbroles.declaration import MAINTENANCE
 from django_pgbroker.domain.errors import ConfigurationError
-from django_pgbroker.domain.formatting import counted, describe_bytes
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.maintenance.retention import PartitionPruner, apply_rules_now
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.management.base import DatabaseCommand
@@ -25,6 +25,7 @@ from django_pgbroker.operations.queries.retention import (
     preview_records,
 )
 from django_pgbroker.operations.setup.database_roles import require_worker_login
+from django_pgbroker.operations.sizes import describe_bytes
 from django_pgbroker.tenancy import all_tenants
 
 JSON_HELP = """

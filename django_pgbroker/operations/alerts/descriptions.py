@@ -9,12 +9,13 @@ from django.utils.text import capfirst
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.alerts.rules import CONDITIONS, Alert, AlertKind, Incident
-from django_pgbroker.domain.formatting import counted, describe_bytes, describe_seconds
+from django_pgbroker.domain.formatting import counted, describe_seconds
 from django_pgbroker.domain.text import abridge
 from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.operations.problems import descriptions
 from django_pgbroker.operations.problems.descriptions import SHOWN, Problem, format_capped, list_some, name_error
 from django_pgbroker.operations.queries.history_size import Cause, Forecast
+from django_pgbroker.operations.sizes import describe_bytes
 from django_pgbroker.operations.stalls.descriptions import describe_stall
 from django_pgbroker.operations.stalls.detection import Stall
 from django_pgbroker.store import problems

@@ -1,12 +1,13 @@
 """Check how close the queue is to the limits of its PostgreSQL server."""
 
-from django_pgbroker.domain.formatting import counted, describe_bytes, describe_seconds
+from django_pgbroker.domain.formatting import counted, describe_seconds
 from django_pgbroker.domain.worker_status import WorkerStatus
 from django_pgbroker.models import Worker
 from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level, graded, level_for
 from django_pgbroker.operations.doctor.sessions import check_connections
 from django_pgbroker.operations.doctor.tables import is_vacuum_behind
 from django_pgbroker.operations.queries.overview import list_workers
+from django_pgbroker.operations.sizes import describe_bytes
 from django_pgbroker.runtime.db.pooled_gateway import pooler_of
 from django_pgbroker.store.database_health import read_replication_lag
 from django_pgbroker.store.doctor import inspect_payload_sizes, inspect_wal_rate

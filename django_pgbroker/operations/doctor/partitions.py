@@ -4,11 +4,12 @@ from collections.abc import Iterable
 from datetime import datetime, timedelta
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.formatting import counted, describe_bytes
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.retention import RetentionPolicy
 from django_pgbroker.models import AuditEntry, JobType, Queue, Tenant
 from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level
 from django_pgbroker.operations.queries.lookups import read_clock
+from django_pgbroker.operations.sizes import describe_bytes
 from django_pgbroker.store.doctor import inspect_server
 from django_pgbroker.store.partitions import Partition, explain_missing_rights, list_partitions
 from django_pgbroker.store.personal_data.holds import find_holds

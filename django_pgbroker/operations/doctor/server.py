@@ -1,9 +1,10 @@
 """Check the server's configuration: settings, replication, restores, the NOTIFY queue, roles and row-level security."""
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.formatting import counted, describe_bytes
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.operations.doctor.finding import SEVERITY, CheckContext, Finding, Level, graded, level_for
 from django_pgbroker.operations.setup.database_roles import compare_roles
+from django_pgbroker.operations.sizes import describe_bytes
 from django_pgbroker.store.database_roles import inspect_access
 from django_pgbroker.store.doctor import (
     ServerStats,

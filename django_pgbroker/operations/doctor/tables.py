@@ -2,9 +2,10 @@
 
 from typing import Any
 
-from django_pgbroker.domain.formatting import counted, describe_age, describe_bytes, describe_seconds
+from django_pgbroker.domain.formatting import counted, describe_age, describe_seconds
 from django_pgbroker.operations.doctor.finding import SEVERITY, CheckContext, Finding, Level, graded, level_for
 from django_pgbroker.operations.queries.history_size import forecast_history
+from django_pgbroker.operations.sizes import describe_bytes
 from django_pgbroker.store.database_health import BLOATED_RATIO, read_hot_indexes, read_tables, read_vacuums
 from django_pgbroker.store.doctor import ServerStats, TableStats, inspect_server, inspect_tables
 from django_pgbroker.store.reindex import find_leftover_indexes

@@ -7,9 +7,10 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.formatting import counted, describe_bytes, describe_seconds, gettext_noop
+from django_pgbroker.domain.formatting import counted, describe_seconds, gettext_noop
 from django_pgbroker.domain.names import is_built_in
 from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.sizes import describe_bytes
 from django_pgbroker.registry import registry
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 from django_pgbroker.store.history_size import Growth, sample_history
