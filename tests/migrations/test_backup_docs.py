@@ -261,6 +261,7 @@ def test_the_remedy_for_a_stopped_subscriber_survives_new_partitions(make_shop, 
 def test_updates_and_deletes_of_history_are_replicated(make_shop, subscribe, schema, via_root):
     shop = make_shop(migrate=False)
     shop.database.migrate(*schema)
+    ensure_partitions(shop.gateway, "week", days_ahead=7)  # As that release would have.
     shop.run(
         "create publication shop for table pgbroker.archived_job, pgbroker.execution"
         f" with (publish_via_partition_root = {via_root})"
