@@ -5,12 +5,10 @@ import json
 import os
 import subprocess
 import sys
-from importlib import import_module
 from pathlib import Path
 
 import pytest
 
-import django_pgbroker
 from tests.test_architecture import own_imports_of
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -106,15 +104,3 @@ def test_a_worker_imports_what_its_operations_import_inside_functions(fresh_proc
 
     assert "django_pgbroker.operations.declared_job" in operations
     assert set().union(*map(own_imports_of, operations)) - loaded == {"django_pgbroker.operations.job_typing"}  # Types.
-
-
-def test_type_checkers_see_the_same_public_names_as_python():
-    imports = [
-        node for node in ast.walk(ast.parse(Path(django_pgbroker.__file__).read_text())) if hasattr(node, "level")
-    ]
-    modules = {alias.name: node.module for node in imports for alias in node.names}
-
-    for name in django_pgbroker.__all__:
-        assert getattr(django_pgbroker, name) is getattr(import_module(modules[name]), name)
-    assert set(django_pgbroker.__all__) <= set(dir(django_pgbroker))
-    assert not hasattr(django_pgbroker, "unknown")

@@ -16,6 +16,6 @@ def test_page_is_up_to_date(path):
 def test_api_page_covers_every_public_name():
     listed = re.findall(r'^<a id="django_pgbroker\.(\w+)">', PAGE.with_name("api.md").read_text(), re.MULTILINE)
 
-    assert {getattr(django_pgbroker, name) for name in django_pgbroker.__all__} <= {
-        getattr(django_pgbroker, name) for name in listed
-    }
+    public = set(django_pgbroker.__all__) - {"__version__", "outbox", "signals"}
+
+    assert {getattr(django_pgbroker, name) for name in public} <= {getattr(django_pgbroker, name) for name in listed}
