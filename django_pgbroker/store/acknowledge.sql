@@ -353,8 +353,6 @@ where (select count(*) from finished) < cardinality(%(ids)s::bigint[])
 --          acknowledgement, and the completed jobs of types with keep="failures" or "none" to omit_history.
 -- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[], succeeded boolean[];
 --          job_type_ids bigint[] (those types), hold_lock bigint
--- returns: nothing
--- moves:
 -- locks:   job rows by id, skipping locked rows; the advisory lock of legal holds, without waiting
 -- index:   job_pkey
 -- No job is passed to omit_history while a legal hold is being placed, because its tenant isn't visible yet.
@@ -382,9 +380,6 @@ where case when is_plain then (select pg_try_advisory_xact_lock_shared(%(hold_lo
 -- name: omit_history
 -- purpose: pass the jobs from lock_outcomes that need no history to acknowledge_jobs, and delete their tags
 --          and logs
--- params:
--- returns: nothing
--- moves:
 -- locks:   the tags and logs of locked jobs
 -- index:   job_dependency_parent, job_dependency_child, job_name_job, job_tag_job, execution_pkey, job_payload_pkey,
 --          job_dependency_wanted, job_log_pkey, job_pkey

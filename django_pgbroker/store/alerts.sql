@@ -3,11 +3,7 @@
 
 -- name: list_alerts
 -- purpose: read the state of all alerts except those of error groups, which find_failing_groups reads
--- params:
 -- returns: kind, subject, details, occurred_at, raised_at
--- moves:
--- locks:   none
--- index:
 select kind, subject, details, occurred_at, raised_at
 from pgbroker.alert
 where not details ? 'fingerprint';
@@ -16,8 +12,6 @@ where not details ? 'fingerprint';
 -- name: save_alerts
 -- purpose: store the state of alerts; the caller holds the maintenance task's lock
 -- params:  alerts text (a JSON array of objects with the table's columns), now timestamptz, channels text[]
--- returns: nothing
--- moves:
 -- locks:   alert rows
 -- index:   alert_pkey
 -- An alert that was raised now becomes unsent for every channel.
@@ -38,8 +32,6 @@ set details = excluded.details,
 -- purpose: read the alerts that a channel has not received
 -- params:  channel text, kinds text[], days int (the age at which an alert is dropped), batch bigint
 -- returns: kind, subject, details, occurred_at, raised_at
--- moves:
--- locks:   none
 -- index:   alert_unsent
 select kind, subject, details, occurred_at, raised_at
 from pgbroker.alert
@@ -55,8 +47,6 @@ limit %(batch)s::bigint;
 -- purpose: find whether a channel is paused
 -- params:  channel text
 -- returns: name; no row if it isn't
--- moves:
--- locks:   none
 -- index:   alert_channel_pkey
 select name from pgbroker.alert_channel where name = %(channel)s::text and paused_until > pgbroker.clock();
 
@@ -64,8 +54,6 @@ select name from pgbroker.alert_channel where name = %(channel)s::text and pause
 -- name: pause_alert_channel
 -- purpose: reserve a channel for one message; the caller holds the maintenance task's lock
 -- params:  channel text, shortest float8 (seconds), longest float8 (seconds)
--- returns: nothing
--- moves:
 -- locks:   the channel's row
 -- index:   alert_channel_pkey
 -- The pause doubles with each message or retry, and starts over once the channel has been unused for as long again.
@@ -84,8 +72,6 @@ on conflict (name) do update set paused_until = excluded.paused_until, pause = e
 -- name: extend_alert_pause
 -- purpose: keep a channel paused for as long as its server asked
 -- params:  channel text, seconds float8
--- returns: nothing
--- moves:
 -- locks:   the channel's row
 -- index:   alert_channel_pkey
 update pgbroker.alert_channel
@@ -96,8 +82,6 @@ where name = %(channel)s::text;
 -- name: offer_alert_channel
 -- purpose: record that the attempt for which a channel was paused has failed, so that another process can try at once
 -- params:  channel text
--- returns: nothing
--- moves:
 -- locks:   the row of the offer
 -- index:   alert_channel_pkey
 -- The offer is a copy of the channel's row. It is valid until that changes, as it does with any release's next attempt.
@@ -110,7 +94,6 @@ on conflict (name) do update set paused_until = excluded.paused_until, pause = e
 -- purpose: reserve a paused channel that was offered, without doubling its pause; the caller holds the maintenance task's lock
 -- params:  channel text
 -- returns: nothing; no row is changed without a valid offer
--- moves:
 -- locks:   the channel's row
 -- index:   alert_channel_pkey
 update pgbroker.alert_channel
@@ -122,8 +105,6 @@ where name = %(channel)s::text
 -- name: mark_alerts_sent
 -- purpose: record that a channel has received alerts, unless they were raised again meanwhile
 -- params:  channel text, and by position: kinds text[], subjects text[], raised_at timestamptz[]
--- returns: nothing
--- moves:
 -- locks:   alert rows; the caller holds the maintenance task's lock
 -- index:   alert_pkey
 update pgbroker.alert
@@ -140,8 +121,6 @@ where ctid = any (array(
 -- name: prune_alerts
 -- purpose: delete old alerts and unused channels; the caller holds the maintenance task's lock
 -- params:  days int
--- returns: nothing
--- moves:
 -- locks:   alert and channel rows
 -- index:   error_group_pkey
 -- The row of an error group is kept as long as the group, so that the error is recognized if it returns.

@@ -24,8 +24,6 @@ where 1 / (current_setting('pgbroker.atomic_job', true) is not distinct from %(m
 -- purpose: add the executions of atomic jobs to the statistics; this is separate so that their commits don't contend
 --          for a row
 -- params:  ids bigint[], and by the same position: tokens bigint[]
--- returns: nothing
--- moves:
 -- locks:   this worker's statistics rows
 -- index:   execution_pkey, archived_job_pkey
 with ended as materialized (

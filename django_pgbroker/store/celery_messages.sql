@@ -4,8 +4,6 @@
 -- name: add_celery_subscriptions
 -- purpose: store or renew the subscriptions of one process, and delete what other processes have left behind
 -- params:  subscriber text, seconds float8, queues text[], and by the same position: exchanges text[], patterns text[]
--- returns: nothing
--- moves:
 -- locks:   the process's own subscriptions; expired rows, skipping locked rows
 -- index:   celery_subscription_pkey, celery_message_pkey
 with pruned_subscriptions as (
@@ -29,8 +27,6 @@ on conflict (subscriber, queue) do update set pattern = excluded.pattern, expire
 -- name: remove_celery_subscription
 -- purpose: end a subscription, and delete its unread messages
 -- params:  subscriber text, queue text
--- returns: nothing
--- moves:
 -- locks:   the process's own rows
 -- index:   celery_subscription_pkey, celery_message_pkey
 with unread as (
@@ -43,8 +39,6 @@ delete from pgbroker.celery_subscription where subscriber = %(subscriber)s::text
 -- purpose: store a copy of each message for each matching subscription, and notify the subscribers
 -- params:  seconds float8, exchanges text[], and by the same position: routing_keys text[], bodies text[]
 -- returns: a row for each subscriber
--- moves:
--- locks:   none
 -- index:   celery_subscription_pkey
 -- Without a matching subscription, this writes nothing and takes no transaction ID.
 with sent as (
@@ -64,7 +58,6 @@ select pg_notify(subscriber, '') from sent group by subscriber;
 -- purpose: read and delete the messages for one process
 -- params:  subscriber text
 -- returns: queue, body, in the order of sending
--- moves:
 -- locks:   the process's own messages
 -- index:   celery_message_pkey
 with taken as (
@@ -75,20 +68,13 @@ select queue, body from taken where expires_at > pgbroker.clock() order by id;
 
 -- name: find_control_privileges
 -- purpose: check the privileges without an error, which would end the caller's transaction
--- params:
 -- returns: whether the role may list workers, and whether it may send them messages
--- moves:
--- locks:   none
 -- index:   system catalog
 select has_table_privilege('pgbroker.worker', 'select'), has_table_privilege('pgbroker.celery_message', 'insert');
 
 
 -- name: may_have_celery_monitors
 -- purpose: check for a subscription to events, on a connection whose policies may hide it
--- params:
 -- returns: one boolean
--- moves:
--- locks:   none
--- index:
 select row_security_active('pgbroker.celery_subscription')
     or exists (select from pgbroker.celery_subscription where right(exchange, 7) <> '.pidbox');

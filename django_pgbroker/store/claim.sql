@@ -234,9 +234,7 @@ shares as materialized (
 -- purpose: try to take one of the few permits for a large claim, and pass the result to claim_jobs
 -- params:  group text (the same for workers that can claim the same jobs), permits bigint
 -- returns: whether this transaction has a permit
--- moves:
 -- locks:   one transaction-scoped advisory lock, never waited for
--- index:
 -- The advisory lock keys change every second, so a frozen worker cannot keep its permit.
 select (set_config('pgbroker.claim_permit', array[exists (
     select
@@ -354,8 +352,6 @@ with claimed as (
 -- returns: state, queue, whether the queue is paused, job type, worker name (or null), leased_at, available_at and
 --          finished_at as epoch times, whether it has expired, whether a limit or a sequence applies; no row if the job
 --          is unknown
--- moves:
--- locks:   none
 -- index:   job_pkey
 select
     found.state,
@@ -385,7 +381,6 @@ limit 1;
 -- name: promote_one_job
 -- purpose: make a scheduled job pending before it is due, to run it manually
 -- params:  id bigint
--- returns: nothing
 -- moves:   scheduled -> pending
 -- locks:   the job row, skipped if it is locked
 -- index:   job_pkey

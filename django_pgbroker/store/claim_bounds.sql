@@ -65,8 +65,6 @@ with recursive {{ claim_gate }},
 --          most_suspicion bigint, floor float8, tenant_floors jsonb (all as for the claim),
 --          starts_at float8 and ends_at float8 (the range in epoch seconds), most bigint
 -- returns: the number of jobs found, whether a scheduled job in the range is overdue, the seconds that this took
--- moves:
--- locks:   none
 -- index:   job_claim, job_due
 with {{ claim_gate }},
 skipped as materialized (
@@ -100,9 +98,5 @@ where {{ note_pending_jobs(array(select id from skipped)) }};
 
 -- name: read_pending_jobs
 -- purpose: read the jobs that this transaction made pending or found below a lower bound, for the next claims
--- params:
 -- returns: their IDs, or null
--- moves:
--- locks:   none
--- index:
 select {{ passed('pgbroker.pending_jobs', bigint[]) }};

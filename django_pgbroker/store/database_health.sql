@@ -13,21 +13,13 @@ end)
 
 -- name: inspect_wal_position
 -- purpose: read the server's WAL position. On a standby, this is the replayed position.
--- params:
 -- returns: bytes since the server was created
--- moves:
--- locks:   none
--- index:
 select pg_wal_lsn_diff({{ wal_position }}, '0/0')::bigint;
 
 
 -- name: inspect_standbys
 -- purpose: list the connected standbys and their replay lag. Backups and WAL archivers replay nothing and are left out.
--- params:
 -- returns: the fields of StandbyLag
--- moves:
--- locks:   none
--- index:
 select
     application_name,
     max(case when behind = 0 then 0 else extract(epoch from replay_lag) end)::float8,
@@ -43,9 +35,7 @@ order by application_name;
 
 -- name: inspect_table_bloat
 -- purpose: compare the size of each unpartitioned table with an estimate of the size that its live rows need
--- params:
 -- returns: the fields of TableHealth
--- moves:
 -- locks:   ACCESS SHARE on each table while its size is read
 -- index:   system catalog indexes
 with widths as materialized (
@@ -90,7 +80,6 @@ order by heap.relname;
 --          rebuild
 -- params:  tables text[]
 -- returns: the fields of IndexHealth
--- moves:
 -- locks:   ACCESS SHARE on each index while its size is read
 -- index:   system catalog indexes
 select
@@ -118,10 +107,7 @@ order by btree.relname;
 
 -- name: inspect_vacuums
 -- purpose: list the longest running vacuum of each table. Partitions and TOAST tables count as their table.
--- params:
 -- returns: the fields of RunningVacuum
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 select distinct on (root.relname)
     root.relname::text,
@@ -140,10 +126,7 @@ order by root.relname, activity.xact_start;
 
 -- name: inspect_lock_wait_count
 -- purpose: count the sessions that inspect_lock_waits lists, without the cost of finding their blockers
--- params:
 -- returns: the count
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 select count(*)
 from (

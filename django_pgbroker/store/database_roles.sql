@@ -5,9 +5,6 @@
 -- purpose: read how roles and row-level security affect the current role; this needs no privileges
 -- params:  comment text (the start of the comment on the schema)
 -- returns: the fields of SessionAccess; no row without the tables
--- moves:
--- locks:   none
--- index:
 select
     current_user::text,
     prefix,
@@ -33,11 +30,7 @@ where nspname = 'pgbroker';
 -- name: inspect_privileges
 -- purpose: list the schema and its objects with their owners, grants and policies. The schema comes first, then the
 --          tables. Policies name the schema of a function only if it isn't in search_path.
--- params:
 -- returns: the fields of SchemaObject
--- moves:
--- locks:   none
--- index:
 with home as (
     select oid, nspowner, nspacl from pg_namespace where nspname = 'pgbroker'
 ),
@@ -116,11 +109,7 @@ order by position, name;
 -- name: inspect_roles
 -- purpose: list the server's roles with their attributes and memberships. Since PostgreSQL 16, the creator of a role is
 --          a member that can neither inherit it nor switch to it, which doesn't count.
--- params:
 -- returns: the fields of Role
--- moves:
--- locks:   none
--- index:
 with recursive direct as (
     select member, roleid
     from pg_auth_members
@@ -145,9 +134,5 @@ order by rolname;
 
 -- name: can_create_roles
 -- purpose: check whether the current role can create roles
--- params:
 -- returns: one boolean
--- moves:
--- locks:   none
--- index:
 select rolsuper or rolcreaterole from pg_roles where rolname = current_user;

@@ -3,12 +3,9 @@
 
 -- name: inspect_tables
 -- purpose: read the dead rows, vacuum times, sizes and ages of pgbroker tables
--- params:
 -- returns: name, whether it is a partition, live and dead rows (estimates), the dead rows that trigger a vacuum,
 --          whether autovacuum is enabled, seconds since the last vacuum and since the last analyze, bytes of the table
 --          with TOAST, of TOAST alone and of the indexes, age in transactions and in multixacts
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 select
     tables.relname::text as name,
@@ -48,8 +45,6 @@ order by tables.relname;
 -- params:  head bigint
 -- returns: kind, holder (pid or name), application or owner, state, age in transactions, seconds since its transaction and
 --          since its latest statement began (null: unknown to slots, and hidden from a role without pg_read_all_stats)
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 select kind, holder, who, state, transaction_age::bigint, open_seconds, query_seconds
 from (
@@ -98,8 +93,6 @@ limit %(head)s::bigint;
 -- purpose: list the sessions that wait for a lock while they use a pgbroker table, longest wait first
 -- params:  head bigint
 -- returns: pid, application, kind of lock, mode, relation, seconds waited, blockers (pids and applications)
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 with locks as materialized (
     select pid, locktype, mode, relation, granted, waitstart
@@ -137,11 +130,8 @@ limit %(head)s::bigint;
 
 -- name: inspect_connections
 -- purpose: read the number of connections and their limits
--- params:
 -- returns: connections to all databases, to this one, and from pgbroker; max_connections, reserved connections, this
 --          database's limit (or null)
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 select
     (select sum(numbackends) from pg_stat_database)::bigint as used,
@@ -163,10 +153,7 @@ select
 
 -- name: inspect_indexes
 -- purpose: list the indexes of pgbroker tables, and whether the planner can use them
--- params:
 -- returns: name, table, whether it is valid, whether the table is a partition
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 select
     index_class.relname::text as name,
@@ -183,12 +170,9 @@ order by table_class.relname, index_class.relname;
 
 -- name: inspect_server
 -- purpose: read the server's settings and transaction ages, and the visibility of other sessions to this role
--- params:
 -- returns: the time, version, whether a standby; fsync, full_page_writes, synchronous_commit, autovacuum, track_counts;
 --          share of the NOTIFY queue in use; age of the database in transactions and multixacts with the ages at which
 --          vacuums are forced; the role, and whether it sees the sessions of other roles
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 select
     pgbroker.clock() as read_at,
@@ -212,10 +196,7 @@ where datname = current_database();
 
 -- name: inspect_slots
 -- purpose: list the replication slots and the WAL that each retains
--- params:
 -- returns: name, whether in use, state of its WAL, bytes kept
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 select
     slot_name::text as name,
@@ -228,11 +209,7 @@ order by kept_bytes desc;
 
 -- name: inspect_wal_rate
 -- purpose: measure the WAL written since the last completed checkpoint began. Its time is stored in whole seconds.
--- params:
 -- returns: bytes, seconds (at least 2)
--- moves:
--- locks:   none
--- index:
 select
     pg_wal_lsn_diff({{ wal_position }}, redo_lsn)::bigint,
     greatest(extract(epoch from clock_timestamp() - checkpoint_time), 2)::float8
@@ -243,8 +220,6 @@ from pg_control_checkpoint();
 -- purpose: measure the stored size of the newest jobs' arguments, live or finished, without reading TOAST data
 -- params:  batch bigint
 -- returns: the fields of PayloadSizes
--- moves:
--- locks:   none
 -- index:   job_payload_pkey, archived_job_pkey
 select count(bytes), percentile_disc(0.95) within group (order by bytes), max(bytes)
 from (
@@ -258,11 +233,7 @@ from (
 
 -- name: find_busiest_queue
 -- purpose: find the queue with the most pending jobs in the latest samples, or any queue if none was sampled
--- params:
 -- returns: id, name; no row when there is no queue
--- moves:
--- locks:   none
--- index:
 select id, name
 from pgbroker.queue
 order by pending_count desc nulls last, id
@@ -273,8 +244,6 @@ limit 1;
 -- purpose: find the first jobs that a failed dependency holds until an operator acts
 -- params:  batch bigint
 -- returns: job_id, reason, is_live (false: it has finished since it was held)
--- moves:
--- locks:   none
 -- index:   job_blocked, job_dependency_held
 -- Edges outlive their jobs, so this alternates between the next blocked job and the next held edge. A run of jobs that
 -- are only waiting, or of edges whose jobs were cancelled, costs one step.
@@ -307,8 +276,6 @@ limit %(batch)s::bigint;
 -- purpose: list the waits among the jobs that could be deadlocked through a sequence
 -- params:  batch bigint (blocked jobs that are read, and jobs behind them)
 -- returns: the waiting and the awaited ID, a pair per row; the ID of a run group is negated
--- moves:
--- locks:   none
 -- index:   job_blocked, job_sequence, job_dependency_child, run_group_pkey
 -- Dependencies alone can't form a cycle, so a deadlock includes a blocked job that is first in its sequence.
 with recursive blocked as materialized (
@@ -358,8 +325,6 @@ where edge.awaited is not null and exists (select from behind);
 -- purpose: find the first jobs that are quarantined for crashing their workers or for their error
 -- params:  batch bigint
 -- returns: id
--- moves:
--- locks:   none
 -- index:   job_parked
 -- They are parked on a negated fingerprint. That is a hash, so it is far below the negated job type IDs.
 select id
@@ -373,8 +338,6 @@ limit %(batch)s::bigint;
 -- purpose: count the jobs of each type and payload version above 1 at the head of each queue, for the doctor
 -- params:  batch bigint (pending rows scanned in each queue)
 -- returns: job_type name, version, count
--- moves:
--- locks:   none
 -- index:   job_claim
 select (select name from pgbroker.job_type where job_type.id = head.job_type_id), head.version, count(*)
 from pgbroker.queue
@@ -391,10 +354,7 @@ group by head.job_type_id, head.version;
 
 -- name: inspect_publications
 -- purpose: list the logical replication publications that include pgbroker tables
--- params:
 -- returns: name, whether it publishes partitions under their own names, its tables without a replica identity
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 select
     publication.pubname::text,
@@ -422,10 +382,7 @@ order by publication.pubname;
 
 -- name: list_identity_sequences
 -- purpose: list the sequences that generate IDs, as far as this role may read them
--- params:
 -- returns: table name, the last value of its sequence (0: unused)
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 select relation.relname::text, coalesce(pg_sequence_last_value(generator.name::regclass), 0)
 from pg_class as relation

@@ -8,7 +8,6 @@
 -- returns: id; null when the queue, job type or tenant does not exist
 -- moves:   -> pending | scheduled | blocked
 -- locks:   only the new rows
--- index:
 select pgbroker.insert_job_v1(%(spec)s::json, %(arguments)s::jsonb, %(headers)s::jsonb);
 
 
@@ -18,7 +17,6 @@ select pgbroker.insert_job_v1(%(spec)s::json, %(arguments)s::jsonb, %(headers)s:
 -- returns: an array of id (null when the queue, job type or tenant does not exist) and created_at in epoch microseconds
 -- moves:   -> pending | scheduled
 -- locks:   only the new rows
--- index:
 select pgbroker.insert_tagged_job_v1(%(spec)s::json, %(arguments)s::jsonb, %(headers)s::jsonb, %(tags)s::text[]);
 
 
@@ -26,9 +24,7 @@ select pgbroker.insert_tagged_job_v1(%(spec)s::json, %(arguments)s::jsonb, %(hea
 -- purpose: wake a queue's workers when this transaction commits, if it has written anything
 -- params:  channel text, queue text
 -- returns: one row if it will notify
--- moves:
 -- locks:   one transaction-scoped advisory lock, never waited for
--- index:
 -- Transactions that notify commit one at a time. With the advisory lock, only one enqueue notifies, so enqueues never wait
 -- for each other's commits. A full notification queue would fail the commit.
 select pg_notify(%(channel)s, %(queue)s)

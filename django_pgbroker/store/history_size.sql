@@ -5,8 +5,6 @@
 -- purpose: count the pages of the archive's partitions that can contain recent jobs
 -- params:  days int
 -- returns: pages
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 select coalesce(sum(pg_relation_size(child.oid)), 0)::bigint / current_setting('block_size')::bigint
 from pg_partition_tree('pgbroker.archived_job') as tree
@@ -26,8 +24,6 @@ coalesce(pg_column_size($1), 0)
 -- params:  days int, share float8, slots int, min_seconds float8, inspected bigint (jobs whose other rows are read),
 --          policy text (RetentionPolicy.as_json)
 -- returns: job_type, is_dead, rule_days, seconds (observed), omittable (share), slots, bytes (by the same position)
--- moves:
--- locks:   none
 -- index:   archived_job_pkey, execution_pkey, job_tag_job, job_name_job, job_dependency_child, job_dependency_parent,
 --          job_log_pkey
 -- The number for each table is the measured size of a row's fixed columns and index entries.

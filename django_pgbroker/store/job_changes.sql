@@ -147,8 +147,6 @@ from inserted;
 -- name: edit_dead_letter
 -- purpose: replace a dead letter's arguments before a redrive
 -- params:  id bigint, arguments jsonb, version int
--- returns: nothing
--- moves:
 -- locks:   the archived row, which the caller has locked
 -- index:   archived_job_pkey
 update pgbroker.archived_job
@@ -159,7 +157,6 @@ where id = %(id)s::bigint and state = {{ job.dead }};
 -- name: edit_payload
 -- purpose: replace a waiting job's arguments
 -- params:  id bigint, arguments jsonb, version int
--- returns: nothing
 -- moves:   parked -> pending
 -- locks:   the payload's row; the caller has locked the job's
 -- index:   job_payload_pkey, job_pkey
@@ -183,8 +180,6 @@ update pgbroker.job set priority = priority where id = %(id)s::bigint and (parke
 -- params:  id bigint
 -- returns: tenant (name), arguments and headers as text, the other kept columns as a JSON object, tags; no row when the job
 --          or its payload does not exist
--- moves:
--- locks:   none
 -- index:   job_pkey, job_payload_pkey, archived_job_pkey, job_tag_job
 -- The clone of a forwarded task has its own result ID. No clone has timed out.
 select
@@ -209,9 +204,7 @@ from (
 -- purpose: lock the unique and debounce keys that a job holds, whichever name and version they were computed from
 -- params:  id bigint
 -- returns: key, whether it was locked
--- moves:
 -- locks:   the keys' rows, skipping locked rows: a producer that holds one may be waiting for the job
--- index:
 -- This scans the table. An index on job_id would slow down every enqueue with a key for the sake of rare edits.
 with owned as materialized (
     select id from pgbroker.job_key where job_id = %(id)s::bigint and request is null
@@ -267,7 +260,6 @@ returning id;
 -- purpose: move waiting jobs to another queue
 -- params:  ids bigint[], queue text
 -- returns: id; no row for a job that is already in that queue, and no rows if the queue doesn't exist
--- moves:
 -- locks:   the jobs' rows, which the caller has locked
 -- index:   job_pkey
 update pgbroker.job
@@ -313,7 +305,6 @@ returning id;
 -- purpose: request the cancellation of running jobs; their workers stop them, and the acknowledgement archives them
 -- params:  ids bigint[], actor text, reason text (or null)
 -- returns: id; no row for a job that isn't running or already has a request, which is kept
--- moves:
 -- locks:   the jobs' rows, which the caller has locked
 -- index:   job_running
 update pgbroker.job

@@ -45,7 +45,6 @@ and (%(created_before)s::timestamptz is null or created_at < %(created_before)s:
 -- purpose: lock live jobs by ID
 -- params:  ids bigint[]
 -- returns: id, state, queue, tenant, job_type (names), priority
--- moves:
 -- locks:   the jobs' rows by id, waiting for claims and other actions
 -- index:   job_pkey
 select {{ matched_columns }}
@@ -59,7 +58,6 @@ for update;
 -- purpose: lock finished jobs by ID
 -- params:  ids bigint[]
 -- returns: id, state, queue, tenant, job_type (names), priority
--- moves:
 -- locks:   the jobs' rows by id, waiting for other actions
 -- index:   archived_job_pkey
 select {{ matched_columns }}
@@ -73,8 +71,6 @@ for update;
 -- purpose: find which IDs belong to live or finished jobs, in one snapshot
 -- params:  ids bigint[]
 -- returns: id
--- moves:
--- locks:   none
 -- index:   job_pkey, archived_job_pkey
 select id
 from pgbroker.job
@@ -95,7 +91,6 @@ cross join lateral (
 -- params:  after, until bigint (after < id <= until), batch bigint, states smallint[], tried boolean, queue, job_type,
 --          tenant text, created_after, created_before timestamptz (null: any)
 -- returns: id, state, queue, tenant, job_type (names), priority
--- moves:
 -- locks:   the jobs' rows by id, waiting for claims and other actions; jobs that no longer match after the wait are
 --          left out
 -- index:   job_pkey
@@ -116,7 +111,6 @@ for update;
 --          tenant, error_class, error text, created_after, created_before, finished_after, finished_before timestamptz
 --          (null: any; error is a case-insensitive substring of the message)
 -- returns: id, state, queue, tenant, job_type (names), priority
--- moves:
 -- locks:   the jobs' rows by id, waiting for other actions; jobs that no longer match after the wait are left out
 -- index:   archived_job_dead_fingerprint
 -- The conditions on state and fingerprint select the index, as in find_group_window.
@@ -138,7 +132,6 @@ for update;
 --          tenant, error_class, error text, created_after, created_before, finished_after, finished_before timestamptz
 --          (null: any; error is a case-insensitive substring of the message)
 -- returns: id, state, queue, tenant, job_type (names), priority
--- moves:
 -- locks:   the jobs' rows by id, waiting for other actions; jobs that no longer match after the wait are left out
 -- index:   archived_job_pkey
 select {{ matched_columns }}
@@ -156,8 +149,6 @@ for update;
 -- purpose: find the end of the next window of live jobs, so that a filter scans a bounded number of rows
 -- params:  after, until bigint (after < id <= until), rows bigint
 -- returns: the window's last ID (null: no rows are left)
--- moves:
--- locks:   none
 -- index:   job_pkey
 select max(id)
 from (
@@ -174,8 +165,6 @@ from (
 --          rows
 -- params:  fingerprint bigint, after, until bigint (after < id <= until), rows bigint
 -- returns: the window's last ID (null: no rows are left)
--- moves:
--- locks:   none
 -- index:   archived_job_dead_fingerprint
 -- Only this index can serve the row comparison and the order. The primary key would scan the dead letters of all
 -- groups.
@@ -197,8 +186,6 @@ from (
 -- purpose: find the end of the next window of finished jobs, so that a filter scans a bounded number of rows
 -- params:  after, until bigint (after < id <= until), states smallint[], rows bigint
 -- returns: the window's last ID (null: no rows are left)
--- moves:
--- locks:   none
 -- index:   archived_job_pkey
 select max(id)
 from (
@@ -215,9 +202,6 @@ from (
 -- params:  most bigint (matches), rows bigint (scanned), states smallint[], tried boolean, queue, job_type, tenant
 --          text, created_after, created_before timestamptz (null: any)
 -- returns: the number of matches, up to most + 1; whether all rows were scanned
--- moves:
--- locks:   none
--- index:
 {{ count_matching(
     pgbroker.job,
     state = any (%(states)s::smallint[]) and {{ job_filter }}
@@ -230,8 +214,6 @@ from (
 --          error_class, error text, created_after, created_before, finished_after, finished_before timestamptz (null:
 --          any; error is a case-insensitive substring of the message)
 -- returns: the number of matches, up to most + 1; whether the whole group was scanned
--- moves:
--- locks:   none
 -- index:   archived_job_dead_fingerprint
 {{ count_matching(
     {{ dead_letters_of(%(fingerprint)s::bigint) }} order by fingerprint,
@@ -245,9 +227,6 @@ from (
 --          error_class, error text, created_after, created_before, finished_after, finished_before timestamptz (null:
 --          any; error is a case-insensitive substring of the message)
 -- returns: the number of matches, up to most + 1; whether all rows of these states were scanned
--- moves:
--- locks:   none
--- index:
 {{ count_matching(
     pgbroker.archived_job where state = any (%(states)s::smallint[]),
     state = any (%(states)s::smallint[]) and {{ archived_job_filter }}
@@ -256,10 +235,7 @@ from (
 
 -- name: find_cutoff
 -- purpose: find the cutoff for a bulk action, which ignores newer jobs so that it changes none twice
--- params:
 -- returns: the highest id of a live job (0: none), the time as timestamptz
--- moves:
--- locks:   none
 -- index:   job_pkey
 select coalesce((select id from pgbroker.job order by id desc limit 1), 0), pgbroker.clock();
 
@@ -268,8 +244,6 @@ select coalesce((select id from pgbroker.job order by id desc limit 1), 0), pgbr
 -- purpose: read the progress of a bulk action from the audit entries that it wrote with its changes
 -- params:  target jsonb (as in {"bulk": 7})
 -- returns: the last id that it has reached (0: none), how many jobs it has changed
--- moves:
--- locks:   none
 -- index:   audit_entry_target
 select coalesce(max((after ->> 'reached')::bigint), 0), coalesce(sum(count), 0)::bigint
 from pgbroker.audit_entry

@@ -5,7 +5,6 @@
 -- purpose: add lines to the logs of attempts, and delete their oldest lines
 -- params:  updates text (a JSON array of job_id, lease_token, attempt, is_stack, drop_from, drop_to and lines)
 -- returns: lease_token and is_stack of each update that was saved
--- moves:
 -- locks:   KEY SHARE on live or archived job rows, skipping locked rows, so that no line outlives an erased job
 -- index:   job_pkey, archived_job_pkey, execution_pkey, job_log_pkey
 -- The fence is the claim, or else the execution that its own worker recorded: an atomic job completes before its worker
@@ -61,7 +60,6 @@ select lease_token, is_stack from fenced;
 -- purpose: delete the oldest log records and stacks
 -- params:  days int, batch bigint
 -- returns: nothing; the row count is the number deleted
--- moves:
 -- locks:   the deleted rows
 -- index:   job_log_time
 delete from pgbroker.job_log
@@ -77,8 +75,6 @@ where ctid = any (array(
 -- name: request_stack
 -- purpose: ask a worker to save the stack of a handler at its next heartbeat
 -- params:  worker_id bigint, token bigint
--- returns: nothing
--- moves:
 -- locks:   the worker's row
 -- index:   worker_pkey
 update pgbroker.worker

@@ -29,8 +29,6 @@ limit 1
 -- params:  id bigint
 -- returns: state, job_type, result (json text, null when none is stored), reason, error_class, error_message,
 --          tenant; no row when the job is unknown
--- moves:
--- locks:   none
 -- index:   job_pkey
 {{ found_job(result) }};
 
@@ -39,8 +37,6 @@ limit 1
 -- purpose: like find_job, but leave out a large result; that of a forwarding job is always small
 -- params:  id bigint
 -- returns: as for find_job
--- moves:
--- locks:   none
 -- index:   job_pkey
 {{ found_job(case when pg_column_size(result) <= 1000 then result end) }};
 
@@ -49,8 +45,6 @@ limit 1
 -- purpose: estimate the size of the arguments of live and finished jobs
 -- params:  ids bigint[]
 -- returns: id, bytes
--- moves:
--- locks:   none
 -- index:   job_pkey, job_payload_pkey, archived_job_pkey
 select id, {{ estimated_size(arguments) }} from ({{ stored_jobs(%(ids)s::bigint[]) }}) as stored;
 
@@ -59,8 +53,6 @@ select id, {{ estimated_size(arguments) }} from ({{ stored_jobs(%(ids)s::bigint[
 -- purpose: read the type, tenant, state and enqueue time of live and finished jobs in one snapshot
 -- params:  ids bigint[]
 -- returns: id, state, created_at, job_type, tenant
--- moves:
--- locks:   none
 -- index:   job_pkey, archived_job_pkey
 select
     found.id, state, found.created_at,
@@ -75,11 +67,7 @@ from (
 
 -- name: find_transaction_id
 -- purpose: read the ID of the current transaction without assigning one
--- params:
 -- returns: id (text, null if the transaction has written nothing)
--- moves:
--- locks:   none
--- index:
 select pg_current_xact_id_if_assigned()::text;
 
 
@@ -87,9 +75,6 @@ select pg_current_xact_id_if_assigned()::text;
 -- purpose: tell whether a job that can't be found may still be committed
 -- params:  id text
 -- returns: status (in progress, committed or aborted; null if the transaction is too old)
--- moves:
--- locks:   none
--- index:
 select pg_xact_status(%(id)s::text::xid8);
 
 
@@ -97,8 +82,6 @@ select pg_xact_status(%(id)s::text::xid8);
 -- purpose: read the last reported progress of a job, live or finished, in one snapshot
 -- params:  id bigint
 -- returns: done, total, stage; no row if there is no progress
--- moves:
--- locks:   none
 -- index:   job_progress_pkey, archived_job_pkey
 select (progress ->> 'done')::float8, (progress ->> 'total')::float8, progress ->> 'stage'
 from pgbroker.archived_job
@@ -113,8 +96,6 @@ where job_id = %(id)s::bigint;
 -- purpose: check whether the current transaction could ever see a job finish
 -- params:  id bigint
 -- returns: whether this transaction wrote the job's row, the isolation level
--- moves:
--- locks:   none
 -- index:   job_pkey
 -- A visible row whose writer is in progress is our own. Its xmin has 32 bits, and after a savepoint it is a little ahead
 -- of the transaction's ID.
@@ -137,8 +118,6 @@ select
 --          reason, version, arguments (json text), headers (json text), correlation_id, worker_id and leased_at of a
 --          running job; then of the execution: worker_id, leased_at, outcome, error_class, traceback; no row
 --          when the job is unknown
--- moves:
--- locks:   none
 -- index:   job_pkey
 select
     found.state,
@@ -171,8 +150,6 @@ order by execution.lease_token;
 -- purpose: read when a live job was enqueued, without locking the archive's partitions in the caller's transaction
 -- params:  id bigint
 -- returns: created_at; no row when the job has finished or is unknown
--- moves:
--- locks:   none
 -- index:   job_pkey
 select created_at from pgbroker.job where id = %(id)s::bigint;
 
@@ -181,8 +158,6 @@ select created_at from pgbroker.job where id = %(id)s::bigint;
 -- purpose: read the log fields of a live job, for an event that has only its ID
 -- params:  id bigint
 -- returns: one JobIdentity; no row if the job has finished
--- moves:
--- locks:   none
 -- index:   job_pkey, job_payload_pkey
 select id,
     (select name from pgbroker.job_type where job_type.id = job.job_type_id),
@@ -198,8 +173,6 @@ where id = %(id)s::bigint;
 -- purpose: read the age of a live job
 -- params:  id bigint
 -- returns: the seconds since it was enqueued; no row when it has finished
--- moves:
--- locks:   none
 -- index:   job_pkey
 select extract(epoch from pgbroker.clock() - created_at)::float8 from pgbroker.job where id = %(id)s::bigint;
 
@@ -208,9 +181,6 @@ select extract(epoch from pgbroker.clock() - created_at)::float8 from pgbroker.j
 -- purpose: estimate the number of jobs in each state from a sample of pages, without the planner's statistics
 -- params:  pages int (sampled from each table)
 -- returns: state, estimate
--- moves:
--- locks:   none
--- index:
 with shares as (
     select
         name,
@@ -251,9 +221,6 @@ join shares using (name);
 -- purpose: find old jobs that finished in the last day, by reading the last pages of the archive's current partitions
 -- params:  pages int (of each partition), finished_below bigint, dead_below bigint (IDs), bound int
 -- returns: job ID, most recently finished first
--- moves:
--- locks:   none
--- index:
 select recent.id
 from (
     select child.oid, pg_relation_size(child.oid) / current_setting('block_size')::int as pages
@@ -286,9 +253,6 @@ limit %(bound)s::int;
 -- purpose: find the job tables that are cheap to read in full
 -- params:  rows bigint, pages bigint (the most of each that a small table has)
 -- returns: live, finished or dead, for each small table
--- moves:
--- locks:   none
--- index:
 -- Rows are estimated from the current size and the density at the last analysis, or else 40 to a page.
 select name
 from (values ('live', 'job'), ('finished', 'archived_job_finished'), ('dead', 'archived_job_dead')) as given (name, root)
@@ -316,8 +280,6 @@ where jobs <= %(rows)s::bigint and pages <= %(pages)s::bigint;
 -- purpose: count the waiting, running and dead jobs of some tenants, reading a bounded number of rows
 -- params:  ids bigint[], bound bigint (rows per tenant and index), shared bigint (rows of an index that all tenants share)
 -- returns: tenant ID; then for waiting, running and dead jobs, the count and whether it is exact
--- moves:
--- locks:   none
 -- index:   job_tenant, job_running, job_pkey, archived_job_tenant, archived_job_pkey
 -- The indexes by tenant leave out the first tenant, so it is counted among the newest jobs of all tenants.
 -- Without statistics, the planner would expect few rows and sort them all. A limit that it can't evaluate, and ">="

@@ -11,7 +11,6 @@
 -- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[], begun boolean[]; lease_seconds float8
 -- returns: only the jobs that need attention: id and 'busy' (locked, so retry next time), 'stale', or 'cancelled'
 --          (renewed, but a cancellation was requested)
--- moves:
 -- locks:   job rows by id, skipping locked rows, so that one locked row can't delay all leases
 -- index:   job_pkey
 -- A lease that is already longer is not written, because its atomic job may have a snapshot open.
@@ -54,7 +53,6 @@ select id, 'cancelled' from held where cancel_requested_at is not null;
 -- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[], succeeded boolean[];
 --          lease_seconds float8
 -- returns: the id of each job that was changed; the others are locked, stale or being cancelled, and must not start
--- moves:
 -- locks:   job rows by id, skipping locked rows
 -- index:   job_pkey
 -- The lease is renewed too, so that a reclaim that has just seen the job as unstarted fails its second check.
@@ -76,7 +74,6 @@ returning id;
 --          cause a serialization failure
 -- params:  id bigint, token bigint, lease_seconds float8
 -- returns: nothing; changes nothing when the lease is lost
--- moves:
 -- locks:   the job's row, waited for
 -- index:   job_pkey
 -- The progress of an earlier attempt is deleted, because the worker would update that row too.
@@ -93,8 +90,6 @@ where job_id = (select id from extended);
 -- name: expire_extended_leases
 -- purpose: give the extended leases of silent workers the expiry time that heartbeats would have left
 -- params:  lease_seconds float8
--- returns: nothing
--- moves:
 -- locks:   job rows by id, skipping locked rows
 -- index:   job_running, worker_pkey
 -- An extended lease is recognized by its exact length. One from a worker with another LEASE_SECONDS runs to its end.
@@ -118,8 +113,6 @@ where id = any (array(
 -- purpose: find running jobs whose lease has expired; acknowledge_jobs checks that again under the lock
 -- params:  batch bigint, grace float8 (seconds)
 -- returns: one ExpiredLease per row
--- moves:
--- locks:   none
 -- index:   job_running, worker_pkey
 -- Another job may have caused the crash if the worker has lost other jobs too, or is silent and holds others. A worker
 -- that still sends heartbeats has let this one lease expire, because of heartbeat_timeout.
@@ -173,8 +166,6 @@ left join lateral (select * from pgbroker.worker where id = lapsed.worker_id off
 -- name: mark_reclaimed_workers
 -- purpose: record that these workers lost several jobs, so that the last one to expire does not appear to be lost alone
 -- params:  ids bigint[]
--- returns: nothing
--- moves:
 -- locks:   worker rows, skipping locked rows
 -- index:   worker_pkey
 update pgbroker.worker
@@ -186,8 +177,6 @@ where id = any (array(select id from pgbroker.worker where id = any (%(ids)s::bi
 -- purpose: list a worker's claims, after it lost its connection during a commit
 -- params:  worker_id bigint, registration text
 -- returns: id, lease_token
--- moves:
--- locks:   none
 -- index:   job_running
 select id, lease_token
 from pgbroker.job
@@ -199,8 +188,6 @@ order by id;
 -- purpose: find which of these claims their worker has acknowledged, after it lost its connection during a commit
 -- params:  ids bigint[], tokens bigint[] (by the same position)
 -- returns: job_id, lease_token
--- moves:
--- locks:   none
 -- index:   execution_pkey
 select claim.id, claim.token
 from unnest(%(ids)s::bigint[], %(tokens)s::bigint[]) as claim (id, token)
@@ -221,8 +208,6 @@ cross join lateral (
 -- params:  batch bigint, margin float8 (seconds beyond the timeout)
 -- returns: id, lease_token, attempt, max_attempts, worker_id, queue name, job type name, seconds beyond the timeout,
 --          headers (JSON), tenant name, correlation_id, lapses
--- moves:
--- locks:   none
 -- index:   job_running
 -- The time counts from the worker's last delay if that is later, because the job may not have started before then.
 -- Delays that keep recurring add an hour at most.
@@ -256,8 +241,6 @@ limit %(batch)s::bigint;
 -- purpose: find which of these running jobs hold a concurrency limit or a sequence
 -- params:  ids bigint[]
 -- returns: id, once for each such key
--- moves:
--- locks:   none
 -- index:   job_pkey, limit_key_pkey
 select job_id
 from (

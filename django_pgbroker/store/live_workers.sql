@@ -7,8 +7,6 @@
 -- returns: id, seconds since the heartbeat, heartbeat_seconds, seconds of draining (or null), queues (JSON), paused
 --          queues (JSON), job_type_ids, concurrency, running_count, full executors (JSON), heartbeat_at, whether it has
 --          had a maintenance lease
--- moves:
--- locks:   none
 -- index:   worker_live
 select
     id, date_part('epoch', pgbroker.clock() - heartbeat_at), heartbeat_seconds,

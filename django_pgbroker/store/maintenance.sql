@@ -11,19 +11,13 @@
 -- purpose: try to take a maintenance task's lock until the transaction ends
 -- params:  key bigint (a hash of the task's name)
 -- returns: whether the lock was free
--- moves:
 -- locks:   one transaction-scoped advisory lock, never waited for
--- index:
 select pg_try_advisory_xact_lock(%(key)s::bigint);
 
 
 -- name: limit_work_check
 -- purpose: keep a slow check for maintenance work from delaying the tasks
--- params:
 -- returns: the new value
--- moves:
--- locks:   none
--- index:
 select set_config('statement_timeout', '1s', true);
 
 
@@ -31,8 +25,6 @@ select set_config('statement_timeout', '1s', true);
 -- purpose: find the maintenance tasks that may have work now or soon
 -- params:  seconds float8 (how far to look ahead)
 -- returns: the task names (null: every task), now
--- moves:
--- locks:   none
 -- index:   job_claim, job_running, job_blocked, job_parked, job_due, job_expiring
 -- A condition may report work that doesn't exist, but must not miss any. Work that can lead to work for other tasks
 -- reports every task. So does a read-only server, which the runner detects by a failed write.
@@ -93,9 +85,6 @@ select
 -- purpose: check whether a pgbroker session has been in a transaction long enough to be frozen
 -- params:  seconds float8
 -- returns: a boolean
--- moves:
--- locks:   none
--- index:
 select exists (
     select
     from pg_stat_activity

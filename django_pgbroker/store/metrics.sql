@@ -5,8 +5,6 @@
 -- purpose: measure queues now, because the stored samples stop when the workers do
 -- params:  names text[] (null: all queues), bound bigint (rows counted per state), head bigint (rows read for the age)
 -- returns: the fields of QueueMetrics
--- moves:
--- locks:   none
 -- index:   job_claim, job_due, job_running, job_blocked, job_parked, job_pkey, limit_key_pkey
 -- Jobs count as pending if a worker would make them pending as soon as it started: scheduled jobs that are due, jobs whose
 -- lease has expired, and parked jobs whose key has room for them. A probe counts separately, as one job for its queue.
@@ -105,8 +103,6 @@ left join moved on moved.queue_id = sample.id;
 -- purpose: read the metrics that don't belong to one queue
 -- params:  bound bigint (rows read per count), heartbeats int (after which a worker is lost)
 -- returns: the fields of ClusterMetrics
--- moves:
--- locks:   none
 -- index:   worker_live, job_running, schedule_due, schedule_failing
 select
     count(*),
@@ -141,8 +137,6 @@ where stopped_at is null and heartbeat_at >= pgbroker.clock() - %(heartbeats)s::
 -- purpose: read the running totals, including the rows that the summarizer hasn't added yet
 -- params:  bound bigint (rows of stat_delta)
 -- returns: queue_id, job_type_id, measure, bucket, jobs, microseconds
--- moves:
--- locks:   none
 -- index:   stat_total_pkey, stat_minute_pkey, stat_delta_pkey
 -- If the summarizer is behind, only the oldest of its rows are included. The totals then lag, but never decrease.
 with unsummarized as materialized (
@@ -167,8 +161,6 @@ group by 1, 2, 3, 4;
 -- purpose: count the first pending jobs of each queue by tenant
 -- params:  bound bigint (rows per queue), first bigint (the oldest tenants, which are named), named text[] (others to name)
 -- returns: queue_id, the tenant's name (null: all other tenants), count
--- moves:
--- locks:   none
 -- index:   job_claim, tenant_pkey, tenant_name_key
 with labelled as materialized (
     (select id, name from pgbroker.tenant order by id limit %(first)s::bigint)
@@ -196,7 +188,5 @@ group by 1, 2;
 -- purpose: list the oldest job types
 -- params:  first bigint
 -- returns: id, name
--- moves:
--- locks:   none
 -- index:   job_type_pkey
 select id, name from pgbroker.job_type order by id limit %(first)s::bigint;

@@ -5,7 +5,6 @@
 -- purpose: lock waiting tasks and add to their headers, from which move_misplaced_tasks computes their order
 -- params:  ids bigint[], source text and old_priority int (as they were read), headers jsonb
 -- returns: job_id; no row for a task that is running or locked, or has changed since it was read
--- moves:
 -- locks:   job rows, skipping locked rows; their payloads
 -- index:   job_pkey, job_payload_pkey
 update pgbroker.job_payload
@@ -71,7 +70,6 @@ select id from changed;
 -- purpose: give dead letters the queue, priority and headers that a redrive needs
 -- params:  ids bigint[], target text, priority int, headers jsonb
 -- returns: id
--- moves:
 -- locks:   the dead letters' rows
 -- index:   archived_job_pkey
 update pgbroker.archived_job

@@ -3,11 +3,8 @@
 
 -- name: lock_move_receipts
 -- purpose: let one move at a time compare its batch with the receipts, and store it
--- params:
 -- returns: one row
--- moves:
 -- locks:   one advisory lock, until the end of the transaction
--- index:
 select pg_advisory_xact_lock(hashtextextended('pgbroker.move', 0));
 
 
@@ -15,8 +12,6 @@ select pg_advisory_xact_lock(hashtextextended('pgbroker.move', 0));
 -- purpose: find the receipts whose IDs start with a digest
 -- params:  digests text[] (24 hexadecimal digits each)
 -- returns: id
--- moves:
--- locks:   none
 -- index:   job_key_pkey
 select receipt.id
 from (
@@ -35,8 +30,6 @@ where held_until > pgbroker.clock();
 -- name: add_move_receipts
 -- purpose: store receipts, which maintenance deletes once they have expired
 -- params:  ids text[] (unique), seconds float8
--- returns: nothing
--- moves:
 -- locks:   the new rows
 -- index:   job_key_pkey
 insert into pgbroker.job_key (id, held_until)
@@ -48,8 +41,6 @@ on conflict (id) do update set held_until = excluded.held_until;
 -- name: delete_move_receipts
 -- purpose: delete the receipts of messages that have left their source
 -- params:  ids text[]
--- returns: nothing
--- moves:
 -- locks:   the receipts' rows
 -- index:   job_key_pkey
 delete from pgbroker.job_key where id = any (%(ids)s::uuid[]);

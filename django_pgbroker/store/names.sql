@@ -5,8 +5,6 @@
 -- purpose: find the names that the caller's transaction cannot see
 -- params:  queues, job_types, tenants text[]
 -- returns: the missing queues, job_types, tenants text[]; one row
--- moves:
--- locks:   none
 -- index:   queue_name_key
 select
     array(select given from unnest(%(queues)s::text[]) as given
@@ -20,8 +18,6 @@ select
 -- name: add_names
 -- purpose: create the queues, job types and tenants that do not exist yet
 -- params:  queues text[], ageing int[] (by the same position), job_types text[], tenants text[] (each sorted by name)
--- returns: nothing
--- moves:
 -- locks:   the new rows, until commit
 -- index:   queue_name_key
 with new_queues as (
@@ -48,7 +44,6 @@ on conflict (name) do nothing;
 -- purpose: create tenants, queues or job types with the IDs of a fixture, and move the sequence past them
 -- params:  kind text (the name of the model), ids bigint[], names text[] (by the same position)
 -- returns: nothing of use
--- moves:
 -- locks:   the new rows, until commit
 -- index:   tenant_pkey, queue_pkey, job_type_pkey
 with given as (
@@ -78,11 +73,7 @@ select case when id > nextval(sequence_name) then setval(sequence_name, id) end 
 
 -- name: read_lock_timeout
 -- purpose: read this transaction's lock timeout
--- params:
 -- returns: milliseconds; 0 if there is no timeout
--- moves:
--- locks:   none
--- index:
 select setting::int
 from pg_settings
 where name = 'lock_timeout';
@@ -90,11 +81,7 @@ where name = 'lock_timeout';
 
 -- name: find_queue_names
 -- purpose: list the names of all queues
--- params:
 -- returns: name
--- moves:
--- locks:   none
--- index:
 select name
 from pgbroker.queue
 order by name;
@@ -104,8 +91,6 @@ order by name;
 -- purpose: look up queue IDs by name
 -- params:  names text[]
 -- returns: name, id
--- moves:
--- locks:   none
 -- index:   queue_name_key
 select name, id from pgbroker.queue where name = any (%(names)s::text[]);
 
@@ -114,8 +99,6 @@ select name, id from pgbroker.queue where name = any (%(names)s::text[]);
 -- purpose: find the queues that a worker with --queues '*' doesn't serve yet
 -- params:  ids bigint[] (the queues that it serves)
 -- returns: name, id
--- moves:
--- locks:   none
 -- index:   queue_pkey
 select name, id from pgbroker.queue where id <> all (%(ids)s::bigint[]) order by id;
 
@@ -124,8 +107,6 @@ select name, id from pgbroker.queue where id <> all (%(ids)s::bigint[]) order by
 -- purpose: look up job type IDs by name
 -- params:  names text[]
 -- returns: name, id
--- moves:
--- locks:   none
 -- index:   job_type_name_key
 select name, id from pgbroker.job_type where name = any (%(names)s::text[]);
 
@@ -134,7 +115,6 @@ select name, id from pgbroker.job_type where name = any (%(names)s::text[]);
 -- purpose: store Celery's name for the default queue, unless it has one
 -- params:  queue text, name text
 -- returns: the queue's ID, if it was changed
--- moves:
 -- locks:   the queue's row, only the first time
 -- index:   queue_name_key
 update pgbroker.queue set celery_name = %(name)s::text where name = %(queue)s::text and celery_name is null returning id;
@@ -144,7 +124,5 @@ update pgbroker.queue set celery_name = %(name)s::text where name = %(queue)s::t
 -- purpose: read Celery's name for the default queue
 -- params:  queue text
 -- returns: the name; no row if none is stored
--- moves:
--- locks:   none
 -- index:   queue_name_key
 select celery_name from pgbroker.queue where name = %(queue)s::text and celery_name is not null;

@@ -3,11 +3,8 @@
 
 -- name: list_partitions
 -- purpose: list the time-based partitions of the archive and the executions
--- params:
 -- returns: parent, name, lower and upper bound (null: open, or out of Python's range), whether it is the default
 --          partition
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 select
     parent.relname::text as parent,
@@ -35,8 +32,6 @@ order by parent.relname, bounds.lower nulls first, child.relname;
 --          periods that have rows in a default partition
 -- params:  period text (day, week or month), days_ahead int, move_limit bigint (rows in a default partition)
 -- returns: parent, name for the new partition, lower and upper bound as text
--- moves:
--- locks:   none
 -- index:   system catalog indexes; default partitions are read whole, and are meant to be empty
 with horizon as (
     select
@@ -135,19 +130,14 @@ order by lower(gap), periods.parent;
 -- purpose: create and attach a history partition, and move its rows out of the default partition
 -- params:  parent, name, lower, upper text
 -- returns: the partition's name
--- moves:
 -- locks:   the default partition; the parent against writers, if the period has begun
--- index:
 select pgbroker.create_partition(%(parent)s::text, %(name)s::text, %(lower)s::timestamptz, %(upper)s::timestamptz);
 
 
 -- name: find_logins_without_partition_rights
 -- purpose: list the logins of maintenance, if none of them may create and drop partitions. Without a maintenance
 --          session, check the current role if it could run a worker
--- params:
 -- returns: login, the owner of the history
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 with sessions as (
     select distinct usename as name

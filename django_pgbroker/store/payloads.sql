@@ -21,8 +21,6 @@ left(encode(sha256(convert_to(concat_ws(
 -- purpose: choose a name for the file with a job's arguments, which records the job, the transaction and the owner
 -- params:  id bigint
 -- returns: the name
--- moves:
--- locks:   none
 -- index:   installation_pkey
 select {{ payload_folder }} || '/' || %(id)s::bigint || '-' || pg_current_xact_id()::text || '-'
     || {{ payload_owner }} || '_' || floor(extract(epoch from clock_timestamp()))::bigint || '_'
@@ -33,8 +31,6 @@ select {{ payload_folder }} || '/' || %(id)s::bigint || '-' || pg_current_xact_i
 -- purpose: check whether a payload has this enqueue's placeholder; a duplicate may have kept its earlier arguments
 -- params:  id bigint, placeholder text
 -- returns: one row if it does
--- moves:
--- locks:   none
 -- index:   job_payload_pkey
 select true
 from pgbroker.job_payload
@@ -44,8 +40,6 @@ where job_id = %(id)s::bigint and arguments ->> 'pgbroker.file' = %(placeholder)
 -- name: set_payload_file
 -- purpose: record the name of the file with a job's arguments
 -- params:  id bigint, name text
--- returns: nothing
--- moves:
 -- locks:   the payload, which the caller's transaction has just written
 -- index:   job_payload_pkey
 update pgbroker.job_payload
@@ -55,10 +49,7 @@ where job_id = %(id)s::bigint;
 
 -- name: find_payload_folder
 -- purpose: find this database's folder in PAYLOAD_STORAGE, and the oldest transaction that may still commit
--- params:
 -- returns: the folder, this database as an owner of files, the time in seconds, a transaction ID
--- moves:
--- locks:   none
 -- index:   installation_pkey
 select
     {{ payload_folder }}, {{ payload_owner }}, floor(extract(epoch from clock_timestamp()))::bigint,
@@ -69,8 +60,6 @@ select
 -- purpose: find the files that live and archived jobs use
 -- params:  ids bigint[]
 -- returns: the file's name
--- moves:
--- locks:   none
 -- index:   job_pkey, job_payload_pkey, archived_job_pkey
 select arguments ->> 'pgbroker.file' from ({{ stored_jobs(%(ids)s::bigint[]) }}) as stored where arguments ? 'pgbroker.file';
 
@@ -79,8 +68,6 @@ select arguments ->> 'pgbroker.file' from ({{ stored_jobs(%(ids)s::bigint[]) }})
 -- purpose: list the next live or finished jobs by ID, in one snapshot, and whether each can have sensitive arguments
 -- params:  after bigint, batch bigint, job_types text[] (those that declare sensitive arguments)
 -- returns: id, tenant_id, is_sensitive
--- moves:
--- locks:   none
 -- index:   job_pkey, archived_job_pkey
 select
     id,
@@ -112,7 +99,6 @@ limit %(batch)s::bigint;
 -- purpose: replace the arguments of a finished job with the same ones under another key
 -- params:  id bigint, arguments jsonb
 -- returns: id
--- moves:
 -- locks:   the archived row, which the caller has locked
 -- index:   archived_job_pkey
 update pgbroker.archived_job set arguments = %(arguments)s::jsonb where id = %(id)s::bigint returning id;
@@ -121,8 +107,6 @@ update pgbroker.archived_job set arguments = %(arguments)s::jsonb where id = %(i
 -- name: set_upcast_header
 -- purpose: store the upcast arguments that the limits of a running job read
 -- params:  id bigint, token bigint, header jsonb
--- returns: nothing
--- moves:
 -- locks:   the payload's row, and KEY SHARE on the job's, so that the claim can't end during the write
 -- index:   job_running, job_payload_pkey
 update pgbroker.job_payload

@@ -34,9 +34,6 @@ where state >= {{ job.dead }}
 -- purpose: find for how long no worker has been live
 -- params:  lost_after float8 (heartbeats)
 -- returns: seconds (0 if a worker is live, null if none is known), now
--- moves:
--- locks:   none
--- index:
 with {{ worker_absences }}
 select min(seconds), pgbroker.clock() from absence;
 
@@ -45,8 +42,6 @@ select min(seconds), pgbroker.clock() from absence;
 -- purpose: list the unpaused queues that have due jobs and no worker that takes them
 -- params:  served text[] (the queues that have one), lost_after float8 (heartbeats), bound bigint (jobs counted per queue and state)
 -- returns: id, name, jobs, the names of their types, the longest wait in seconds, and the part of it without a worker
--- moves:
--- locks:   none
 -- index:   job_claim, job_due, job_payload_pkey
 -- It reads the jobs, because without a worker nothing may be sampling the queues or making due jobs pending.
 -- A live worker is absent since it began to drain. One that has only paused the queue isn't absent, so no alert is raised.
@@ -88,8 +83,6 @@ order by unserved.name;
 -- purpose: count the recent dead letters by error and job type, except those of muted errors
 -- params:  seconds float8 (the maximum age), bound bigint (dead letters scanned, highest ID first)
 -- returns: fingerprint (or null), job type name, error class, jobs, the highest ID, the latest time; most jobs first
--- moves:
--- locks:   none
 -- index:   archived_job_dead_pkey, error_group_pkey
 select fingerprint, (select name from pgbroker.job_type where id = job_type_id), error_class, jobs, last_id, last_at
 from (
@@ -116,8 +109,6 @@ order by jobs desc, last_id;
 --          bound bigint (dead letters scanned per group)
 -- returns: fingerprint, last_seen_at, the stored details and raised_at, the start of the unreported period, the number
 --          of dead letters in it, whether the error had been resolved
--- moves:
--- locks:   none
 -- index:   error_group_dead, alert_pkey, archived_job_dead_fingerprint
 -- The dead letters are read because the group's counter doesn't change if a redriven job fails again. An error was
 -- resolved if none of the reported dead letters is left. Its return doesn't wait for repeat_seconds, unless the last
@@ -171,8 +162,6 @@ limit %(batch)s::bigint;
 --          bigint (groups), recent_seconds float8 (their maximum age), queues bigint, bound bigint (jobs scanned per queue
 --          and state), per_type bigint and inspected bigint (jobs whose executions are read)
 -- returns: fingerprint, the job that has failed for longest, its first failure, the jobs found with this error
--- moves:
--- locks:   none
 -- index:   error_group_seen, error_group_member_key, job_pkey, job_claim, job_due, execution_pkey
 -- The group's own times can't tell a bug from an error that a retry always heals, so this looks at the jobs. No index
 -- finds them by error. A retry passes the head of its queue before it runs, and is then its group's latest job.
@@ -245,8 +234,6 @@ having bool_or(is_long);
 -- params:  by position: fingerprints bigint[], since timestamptz[] (older dead letters don't count), alerted_at
 --          timestamptz[]
 -- returns: fingerprint
--- moves:
--- locks:   none
 -- index:   archived_job_dead_fingerprint, error_group_pkey, job_pkey
 -- The second condition covers dead letters that were redriven, and are waiting to run or failing again.
 select alerted.fingerprint
@@ -269,8 +256,6 @@ where coalesce(
 -- params:  fingerprint bigint, id bigint
 -- returns: error_class, message, traceback, the names of the latest job types and queues, the job's attempt and
 --          max_attempts (null if it has finished); no row if the group is muted or deleted
--- moves:
--- locks:   none
 -- index:   error_group_pkey, error_group_member_key, job_pkey
 with member as materialized (
     select job_type_id, queue_id
@@ -294,8 +279,6 @@ where fingerprint = %(fingerprint)s::bigint and muted_at is null;
 -- params:  fingerprint bigint, since timestamptz
 -- returns: error_class, dead letters, the names of the most affected job types and queues, the ID of the first dead
 --          letter after since (or null); no row if the group is muted or deleted
--- moves:
--- locks:   none
 -- index:   error_group_pkey, error_group_member_key, archived_job_dead_fingerprint
 with member as materialized (
     select job_type_id, queue_id
@@ -322,8 +305,6 @@ where fingerprint = %(fingerprint)s::bigint and muted_at is null;
 -- purpose: read why a job became a dead letter
 -- params:  id bigint
 -- returns: finished_at, reason, error_class, error_message, the traceback of its last attempt
--- moves:
--- locks:   none
 -- index:   archived_job_dead_pkey, execution_pkey
 select finished_at, reason, error_class, error_message, (
     select traceback
@@ -339,8 +320,6 @@ where id = %(id)s::bigint and state = {{ job.dead }};
 -- purpose: find the newest job of each type that worker shutdowns have interrupted many times
 -- params:  least int (interruptions), bound bigint (pending jobs scanned per queue)
 -- returns: job type name, id, interruptions, created_at
--- moves:
--- locks:   none
 -- index:   job_running, job_claim, job_step_pkey, execution_pkey
 -- An interrupted job keeps its place at the head of its queue. The workers' slots limit the number of running jobs.
 -- A resumable job is making progress, so only the interruptions after its last step or cursor count.
@@ -367,8 +346,6 @@ order by 1, id desc;
 -- purpose: find the jobs with this timeout whose current attempt has run for some time
 -- params:  timeout_seconds int, seconds float8
 -- returns: id, job type name, queue name, started_at; by ID
--- moves:
--- locks:   none
 -- index:   job_running
 -- The workers' slots limit the number of running jobs. One whose lease has expired only waits to be reclaimed.
 select
@@ -385,8 +362,6 @@ order by id;
 -- purpose: list the circuit breakers that failures have opened recently, even if they have closed again
 -- params:  seconds float8
 -- returns: id, name, when it opened, the reason
--- moves:
--- locks:   none
 -- index:   breaker_change_breaker
 -- A failed probe and an operator's action don't count.
 select breaker.id, breaker.name, opened.occurred_at, opened.reason
@@ -407,8 +382,6 @@ where opened.actor is null
 -- purpose: find whether a circuit breaker still holds its jobs back
 -- params:  id bigint
 -- returns: id; no row if it is closed or deleted
--- moves:
--- locks:   none
 -- index:   breaker_pkey
 select id from pgbroker.breaker where id = %(id)s::bigint and state > {{ breaker.closed }};
 
@@ -417,8 +390,6 @@ select id from pgbroker.breaker where id = %(id)s::bigint and state > {{ breaker
 -- purpose: list the schedules that are overdue, or that recently recorded missed runs
 -- params:  seconds float8 (how recently), tolerance float8 (the seconds by which a run can be late), batch bigint
 -- returns: id, when the first missed run was due, the number of missed runs (null if the schedule is still overdue)
--- moves:
--- locks:   none
 -- index:   schedule_due, schedule_failing, schedule_run_created
 -- An outage gives the same time before and after the scheduler has recorded it, so it raises one alert.
 with late as materialized (
@@ -451,8 +422,6 @@ limit %(batch)s::bigint;
 -- purpose: read a schedule for an alert
 -- params:  id bigint
 -- returns: name, the error if it is failing; no row if it was deleted
--- moves:
--- locks:   none
 -- index:   schedule_pkey
 select name, failure from pgbroker.schedule where id = %(id)s::bigint;
 
@@ -461,8 +430,6 @@ select name, failure from pgbroker.schedule where id = %(id)s::bigint;
 -- purpose: read the sampled wait of some queues, except those that are paused
 -- params:  names text[], seconds float8 (the maximum age of a sample)
 -- returns: id, name, how long the oldest pending job had waited when it was sampled (0 without a recent sample)
--- moves:
--- locks:   none
 -- index:   queue_name_key
 select id, name, coalesce(
     case when sampled_at > pgbroker.clock() - %(seconds)s::float8 * interval '1 second'

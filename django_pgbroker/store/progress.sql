@@ -7,7 +7,6 @@
 --          totals float8[], stages text[]
 -- returns: only the jobs that weren't updated: id and 'busy' (still claimed, but locked) or 'stale' (the claim has
 --          ended)
--- moves:
 -- locks:   job rows by id, skipping locked rows; KEY SHARE, which allows renewals and cancellations, except once per
 --          job to set is_tracked
 -- index:   job_pkey
@@ -66,8 +65,6 @@ where (select count(*) from recordable) < cardinality(%(ids)s::bigint[])
 -- purpose: read a job's completed steps and its cursor from earlier attempts
 -- params:  id bigint, name text (null: all, but without the large values)
 -- returns: name (empty: the cursor), result (JSON text, or null if it is left out), types (JSON text or null)
--- moves:
--- locks:   none
 -- index:   job_step_pkey
 select
     name,
@@ -85,7 +82,6 @@ where job_id = %(id)s::bigint and (%(name)s::text is null or name = %(name)s::te
 -- purpose: store the result of a running job's step, or its cursor (the empty name)
 -- params:  id bigint, token bigint, name text, result text (JSON), types text (JSON, or null)
 -- returns: job_id; no row, and nothing is written, if the claim has ended
--- moves:
 -- locks:   KEY SHARE on the job row until the caller's transaction ends. Renewals and cancellations proceed, but an
 --          acknowledgement or a reclaim skips the job until then. Waits for one that is in progress.
 -- index:   job_running
@@ -111,8 +107,6 @@ returning job_id;
 -- name: delete_steps
 -- purpose: delete the finished steps and the cursor of a job that is not running
 -- params:  id bigint
--- returns: nothing
--- moves:
 -- locks:   the steps' rows; the caller has locked the job's
 -- index:   job_step_pkey
 delete from pgbroker.job_step where job_id = %(id)s::bigint;
@@ -121,8 +115,6 @@ delete from pgbroker.job_step where job_id = %(id)s::bigint;
 -- name: archive_progress
 -- purpose: move the progress of a job that has just completed to its archived row
 -- params:  id bigint
--- returns: nothing
--- moves:
 -- locks:   the job's progress row and its archived row
 -- index:   job_progress_pkey, archived_job_pkey
 with progress as (
@@ -139,8 +131,6 @@ where id = (select job_id from progress)
 -- name: mark_tracked
 -- purpose: have a running job's steps deleted with it, for a process that can't leave that to the job's worker
 -- params:  id bigint, token bigint
--- returns: nothing
--- moves:
 -- locks:   the job's row, waited for
 -- index:   job_pkey
 update pgbroker.job

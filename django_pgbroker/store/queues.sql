@@ -11,7 +11,6 @@ timestamptz '1980-01-01 00:00:00+00'
 -- params:  queue, actor, source text; reason text (or null); resume_at timestamptz, resume_seconds float8 (the end of
 --          the pause, absolute or from now; never if both are null)
 -- returns: true; no row if the queue already has this pause or doesn't exist
--- moves:
 -- locks:   the queue's row
 -- index:   queue_name_key
 with held as materialized (
@@ -60,7 +59,6 @@ returning true;
 -- purpose: resume a queue, and write an audit entry
 -- params:  queue, actor, source text; reason text (or null)
 -- returns: true; no row when the queue is not paused or does not exist
--- moves:
 -- locks:   the queue's row
 -- index:   queue_name_key
 with held as materialized (
@@ -88,9 +86,7 @@ returning true;
 -- purpose: resume the queues whose pause has expired, and write audit entries
 -- params:  actor, source, reason text (for the audit)
 -- returns: the name of each queue
--- moves:
 -- locks:   rows of queues, skipping locked rows
--- index:
 with due as materialized (
     select id, name, paused_at, paused_by, pause_reason, resume_at
     from pgbroker.queue
@@ -117,7 +113,6 @@ returning target ->> 'queue';
 --          reorder_jobs runs
 -- params:  queue, actor, source text; reason text (or null); ageing_seconds int
 -- returns: true; no row if the value is unchanged or the queue doesn't exist
--- moves:
 -- locks:   the queue's row
 -- index:   queue_name_key
 with held as materialized (
@@ -143,7 +138,6 @@ returning true;
 -- params:  queue text, after bigint (the ID to start after), batch bigint (jobs to scan, from any queue)
 -- returns: the last ID scanned (or null), the number of jobs out of order, and the number moved; the others were locked
 --          or have finished
--- moves:
 -- locks:   job rows, skipping locked rows
 -- index:   job_pkey
 with seen as materialized (
@@ -180,11 +174,7 @@ select
 -- name: find_job_writers
 -- purpose: list the other transactions that write or lock jobs, which may have read outdated values or locked skipped
 --          rows
--- params:
 -- returns: the virtual ID of each transaction
--- moves:
--- locks:   none
--- index:
 select distinct virtualtransaction
 from pg_locks
 where locktype = 'relation'
@@ -198,8 +188,6 @@ where locktype = 'relation'
 -- name: move_to_front
 -- purpose: put a new job ahead of its queue's backlog
 -- params:  id bigint
--- returns: nothing
--- moves:
 -- locks:   the job row, unless a worker is already claiming it
 -- index:   job_pkey
 update pgbroker.job
@@ -213,8 +201,6 @@ where id = (
 -- purpose: find the reorder jobs that wait in a paused queue
 -- params:  job_type text
 -- returns: id, the name of the queue to reorder
--- moves:
--- locks:   none
 -- index:   job_claim, job_payload_pkey
 select waiting.id, (select arguments ->> 'queue' from pgbroker.job_payload where job_id = waiting.id)
 from pgbroker.queue
@@ -233,19 +219,13 @@ where queue.paused_at is not null
 -- purpose: check whether a queue is paused
 -- params:  queue text
 -- returns: one boolean
--- moves:
--- locks:   none
 -- index:   queue_name_key
 select exists (select from pgbroker.queue where name = %(queue)s::text and paused_at is not null);
 
 
 -- name: list_active_queues
 -- purpose: list the queues that are neither paused nor held by their circuit breaker
--- params:
 -- returns: name
--- moves:
--- locks:   none
--- index:
 select name
 from pgbroker.queue
 where paused_at is null

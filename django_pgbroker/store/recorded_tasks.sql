@@ -5,7 +5,6 @@
 -- purpose: note a writer's latest batch, so that it can repeat one whose commit wasn't confirmed
 -- params:  writer text, batch text (both UUIDs)
 -- returns: nothing; the row count is 0 if the batch is already stored
--- moves:
 -- locks:   the writer's key, waiting for its previous transaction
 -- index:   job_key_pkey
 -- The indexed time changes once a day, so nearly every update is HOT.
@@ -42,8 +41,6 @@ returning id, lease_token;
 -- name: count_recorded_tasks
 -- purpose: add the outcomes that get no row, and the number of dropped records, to the statistics
 -- params:  counts json (an array of objects; the durations of each are in one bucket), shard bigint (in place of a worker's ID)
--- returns: nothing
--- moves:
 -- locks:   the shard's statistics rows; the totals of dropped records
 -- index:   queue_name_key
 with given as materialized (

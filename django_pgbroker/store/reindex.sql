@@ -3,10 +3,7 @@
 
 -- name: inspect_ownership
 -- purpose: check whether the current role has the privileges of the tables' owner
--- params:
 -- returns: the role, the owner, whether the role has its privileges
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 select current_user::text, relowner::regrole::text, pg_has_role(relowner, 'usage')
 from pg_class
@@ -15,10 +12,7 @@ where relnamespace = 'pgbroker'::regnamespace and relname = 'job';
 
 -- name: inspect_leftover_indexes
 -- purpose: list the indexes left by an interrupted REINDEX CONCURRENTLY. A running rebuild holds a lock on its copy.
--- params:
 -- returns: name
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 select relname::text
 from pg_index
@@ -36,8 +30,6 @@ order by relname;
 -- purpose: list the indexes whose comment postpones scheduled maintenance. Times in UTC and ISO 8601 sort as text.
 -- params:  prefix text, comment text (the comment for the current time)
 -- returns: name
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 select relname::text
 from pg_class
@@ -50,9 +42,7 @@ where relnamespace = 'pgbroker'::regnamespace
 -- purpose: try to take an advisory lock until the session ends. Never use this behind a transaction pooler.
 -- params:  key bigint
 -- returns: whether the lock was free
--- moves:
 -- locks:   one session-scoped advisory lock, never waited for
--- index:
 select pg_try_advisory_lock(%(key)s::bigint);
 
 
@@ -60,8 +50,6 @@ select pg_try_advisory_lock(%(key)s::bigint);
 -- purpose: check whether a session waits for a table lock or an advisory lock because of this session or the rebuild
 -- params:  pid int (the session that rebuilds)
 -- returns: whether one does
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 select exists (
     select

@@ -3,10 +3,7 @@
 
 -- name: read_replication_position
 -- purpose: read up to which WAL position this server shows committed transactions
--- params:
 -- returns: the fields of Position
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 -- A standby only receives WAL that has been flushed. With asynchronous commits, visible transactions can be ahead of that.
 select

@@ -174,9 +174,6 @@ result is not null as has_result, error_message is not null as has_error
 -- params:  policy text, dropped text[] (partitions), trimmed text[] (partitions that only keep held rows),
 --          default_days int (or null), audit_days int (or null), quotas text (JSON, or null)
 -- returns: the kind of record, its number and oldest time now, and both afterwards
--- moves:
--- locks:   none
--- index:
 with dropped as materialized (
     select oid from pg_class where relnamespace = 'pgbroker'::regnamespace and relname = any (%(dropped)s::text[])
 ),
@@ -259,9 +256,6 @@ group by kind;
 -- params:  run_days int (or null), kept int, worker_days int, minute_days int, dashboard_days int, points int,
 --          steps int[]
 -- returns: as count_history
--- moves:
--- locks:   none
--- index:
 with seen as materialized (
     select {{ schedule_run_columns(%(run_days)s) }} from pgbroker.schedule_run
 ),
@@ -288,8 +282,6 @@ group by kind;
 -- purpose: list the partitions that retention has detached
 -- params:  pattern text
 -- returns: name, bytes with indexes
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 select relname::text, coalesce(pg_total_relation_size(oid), 0)
 from pg_class
@@ -301,8 +293,6 @@ order by relname;
 -- purpose: list the time-based partitions that are entirely older than a limit, oldest first
 -- params:  days bigint
 -- returns: parent, name, lower and upper bound, rows (an estimate), bytes with indexes
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 -- A partition without an upper bound, or with one beyond the range of dates, is never old.
 select
@@ -331,8 +321,6 @@ order by bounds.upper, parent.relname, child.relname;
 -- purpose: count the rows in the default partitions, and those older than a limit
 -- params:  days bigint (null: no row is old), bound bigint (rows scanned in each)
 -- returns: parent, rows, old rows; both counts stop at the bound
--- moves:
--- locks:   none
 -- index:   system catalog indexes; default partitions are meant to be empty
 select
     parents.parent,
@@ -359,7 +347,6 @@ order by parents.parent;
 -- purpose: delete old rows from the archive's default partition, which is never dropped
 -- params:  days bigint, batch bigint
 -- returns: nothing; the row count is the number deleted
--- moves:
 -- locks:   rows of archived_job_finished_default, skipping locked rows
 -- index:   system catalog indexes; a default partition is read whole, and is meant to be empty
 delete from pgbroker.archived_job_finished_default
@@ -377,7 +364,6 @@ where ctid = any (array(
 -- purpose: delete old rows from the executions' default partition, which is never dropped
 -- params:  days bigint, batch bigint
 -- returns: nothing; the row count is the number deleted
--- moves:
 -- locks:   rows of execution_default, skipping locked rows
 -- index:   system catalog indexes; a default partition is read whole, and is meant to be empty
 delete from pgbroker.execution_default
@@ -395,19 +381,14 @@ where ctid = any (array(
 -- purpose: detach an old history partition and keep it as a table
 -- params:  name text
 -- returns: the table's new name
--- moves:
 -- locks:   the partition, its parent and the default partition
--- index:
 select pgbroker.detach_partition(%(name)s::text);
 
 
 -- name: drop_partition
 -- purpose: detach and drop an old history partition
 -- params:  name text
--- returns: nothing
--- moves:
 -- locks:   the partition, its parent and the default partition
--- index:
 select pgbroker.drop_partition(%(name)s::text);
 
 
@@ -415,7 +396,6 @@ select pgbroker.drop_partition(%(name)s::text);
 -- purpose: delete the passes over dropped partitions and the old ones of other policies, and return this policy's
 -- params:  names text[], policy text
 -- returns: name, started_at, after_id, has_skipped
--- moves:
 -- locks:   the deleted rows
 -- index:   retention_pass_pkey
 with outdated as (
@@ -434,8 +414,6 @@ join pgbroker.retention_pass using (name);
 -- name: save_retention_pass
 -- purpose: record the progress of a pass over a partition
 -- params:  name text, policy text, started_at timestamptz, after_id bigint (null: complete), has_skipped boolean
--- returns: nothing
--- moves:
 -- locks:   the partition's row
 -- index:   retention_pass_pkey
 insert into pgbroker.retention_pass (name, policy, started_at, after_id, has_skipped)
@@ -451,7 +429,6 @@ set started_at = excluded.started_at, after_id = excluded.after_id, has_skipped 
 -- purpose: continue a task's pass, or start one if the work has changed or the last pass is complete and old enough
 -- params:  name text, work text, start text (JSON), seconds float8 (between passes)
 -- returns: progress; no row if no pass is due
--- moves:
 -- locks:   the task's row
 -- index:   retention_pass_pkey
 with started as (
@@ -473,8 +450,6 @@ where name = %(name)s::text and progress <> '[]' and not exists (select from sta
 -- name: save_task_pass
 -- purpose: record the progress of a task's pass
 -- params:  name text, progress text (JSON)
--- returns: nothing
--- moves:
 -- locks:   the task's row
 -- index:   retention_pass_pkey
 update pgbroker.retention_pass set progress = %(progress)s::text::jsonb where name = %(name)s::text;
@@ -485,7 +460,6 @@ update pgbroker.retention_pass set progress = %(progress)s::text::jsonb where na
 -- params:  policy text, is_dead boolean, lower timestamptz, upper timestamptz, after bigint, batch bigint
 -- returns: the last ID read (null: the partition's end), whether a job was skipped, and the IDs of the jobs to delete,
 --          of those whose result to clear and of those whose errors to clear
--- moves:
 -- locks:   archived rows, skipping locked rows. A job that was redriven since the snapshot is skipped too.
 -- index:   archived_job_pkey
 with seen as materialized (
@@ -517,8 +491,6 @@ select
 -- name: purge_jobs
 -- purpose: delete finished jobs with all their rows, and clear the results, errors and logs of other jobs
 -- params:  ids bigint[], results_of bigint[], errors_of bigint[]
--- returns: nothing
--- moves:
 -- locks:   the archived rows, which the caller has locked, and the rows that belong to them
 -- index:   archived_job_pkey, execution_pkey, job_log_pkey, job_tag_job, job_name_job, job_step_pkey, job_progress_pkey,
 --          job_dependency_child
@@ -547,7 +519,6 @@ select pgbroker.trim_history(%(ids)s::bigint[], %(results_of)s::bigint[], %(erro
 -- purpose: delete the oldest audit entries
 -- params:  days int, batch bigint
 -- returns: the number deleted (null: the owner has not allowed this period)
--- moves:
 -- locks:   the deleted rows
 -- index:   audit_entry_pkey
 select pgbroker.prune_audit_log(%(days)s::int, %(batch)s::bigint);
@@ -556,8 +527,6 @@ select pgbroker.prune_audit_log(%(days)s::int, %(batch)s::bigint);
 -- name: prune_breaker_changes
 -- purpose: delete the oldest state changes of circuit breakers
 -- params:  days int, batch bigint
--- returns: nothing
--- moves:
 -- locks:   the deleted rows
 -- index:   breaker_change_pkey
 delete from pgbroker.breaker_change

@@ -5,7 +5,6 @@
 -- purpose: store or renew revocations, and delete more expired ones than that
 -- params:  tenant text, keys text[] (sorted, unique), days int
 -- returns: whether the tenant exists
--- moves:
 -- locks:   the given keys in order, waited for; expired rows, skipping locked rows
 -- index:   tenant_name_key, revocation_pkey, revocation_expiry
 with owner as materialized (
@@ -37,8 +36,6 @@ select exists (select from owner);
 -- purpose: list a tenant's revocations, newest first
 -- params:  tenant text, most bigint
 -- returns: key
--- moves:
--- locks:   none
 -- index:   tenant_name_key, revocation_expiry
 select key
 from pgbroker.revocation
@@ -52,8 +49,6 @@ limit %(most)s::bigint;
 -- purpose: check the ID and the stamps of one task
 -- params:  tenant text, keys text[]
 -- returns: a row for each key that is revoked
--- moves:
--- locks:   none
 -- index:   tenant_name_key, revocation_pkey
 select key
 from (

@@ -4,11 +4,8 @@
 
 -- name: find_connection_limits
 -- purpose: read the connection limits that apply to this role, and their usage
--- params:
 -- returns: for each limit: its kind (server, role or database), name, allowed connections, and connections in use other
 --          than this one
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 -- Superusers can use the reserved connections, and role and database limits don't apply to them.
 with me as materialized (
@@ -55,9 +52,6 @@ where pg_database.datname = current_database() and pg_database.datconnlimit >= 0
 -- purpose: name the scheduler's transaction for terminate_frozen_sessions, and set its idle timeout
 -- params:  milliseconds bigint
 -- returns: the two new values
--- moves:
--- locks:   none
--- index:
 select
     set_config('application_name', 'pgbroker scheduler', true),
     set_config('idle_in_transaction_session_timeout', (%(milliseconds)s::bigint)::text, true);
@@ -67,9 +61,6 @@ select
 -- purpose: terminate pgbroker sessions that have been waiting for their client inside a transaction
 -- params:  batch bigint, seconds float8, prefix text (of named statements on internal connections)
 -- returns: application_name
--- moves:
--- locks:   none
--- index:
 -- Only sessions of a role whose privileges the current role has are visible and can be terminated.
 -- The server itself ends those that are idle.
 -- The name isn't enough, because PgBouncer passes a connection's name on to the next client that has none. That can't
@@ -91,11 +82,7 @@ select application_name from frozen where pg_terminate_backend(pid);
 
 -- name: has_scheduler_session
 -- purpose: check whether a process that runs the schedules is connected
--- params:
 -- returns: a boolean
--- moves:
--- locks:   none
--- index:
 select exists (
     select
     from pg_stat_activity
@@ -107,30 +94,18 @@ select exists (
 
 -- name: read_clock
 -- purpose: read the database's time
--- params:
 -- returns: now
--- moves:
--- locks:   none
--- index:
 select pgbroker.clock() as now;
 
 
 -- name: set_default_lock_timeout
 -- purpose: limit how long this transaction waits for a lock, unless it already has a limit
 -- params:  milliseconds int
--- returns: nothing
--- moves:
--- locks:   none
--- index:
 select set_config('lock_timeout', %(milliseconds)s::int::text, true)
 where current_setting('lock_timeout') = '0';
 
 
 -- name: use_login_role
 -- purpose: undo assume_role for this transaction, because only the login role can see and terminate its own sessions
--- params:
 -- returns: the new value
--- moves:
--- locks:   none
--- index:
 select set_config('role', 'none', true);

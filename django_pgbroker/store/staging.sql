@@ -3,11 +3,7 @@
 
 -- name: inspect_copy
 -- purpose: count the work in a database
--- params:
 -- returns: unfinished jobs, dead letters, unsent alerts
--- moves:
--- locks:   none
--- index:
 select
     (select count(*) from pgbroker.job),
     (select count(*) from pgbroker.archived_job where state = {{ job.dead }}),
@@ -18,9 +14,6 @@ select
 -- purpose: read the last heartbeat of each worker that hasn't stopped
 -- params:  lost_after float8 (heartbeats)
 -- returns: name, heartbeat_at, the seconds to wait for its next heartbeat (not positive if the worker is lost)
--- moves:
--- locks:   none
--- index:
 select name, heartbeat_at, least(
     2 * heartbeat_seconds,
     %(lost_after)s::float8 * heartbeat_seconds - date_part('epoch', pgbroker.clock() - heartbeat_at)
@@ -31,11 +24,7 @@ where stopped_at is null;
 
 -- name: list_copied_schedules
 -- purpose: read the schedules that create occurrences
--- params:
 -- returns: id, tenant (name), name, owner, definition as text
--- moves:
--- locks:   none
--- index:
 select id, (select name from pgbroker.tenant where tenant.id = tenant_id), name, owner, definition::text
 from pgbroker.schedule
 where is_enabled and removed_at is null;
@@ -43,11 +32,6 @@ where is_enabled and removed_at is null;
 
 -- name: lift_copy_timeouts
 -- purpose: let this transaction take as long as it needs, and wait while another database is reset
--- params:
--- returns: nothing
--- moves:
--- locks:   none
--- index:
 select set_config(name, '0', true)
 from pg_settings
 where name in ('statement_timeout', 'idle_in_transaction_session_timeout', 'transaction_timeout');
@@ -80,21 +64,13 @@ select max(id) from target;
 
 -- name: list_copied_dead_letters
 -- purpose: list all dead letters
--- params:
 -- returns: id
--- moves:
--- locks:   none
--- index:
 select id from pgbroker.archived_job where state = {{ job.dead }} order by id;
 
 
 -- name: list_copied_groups
 -- purpose: list the run groups that have unfinished members or deltas, or can gain members
--- params:
 -- returns: id
--- moves:
--- locks:   none
--- index:
 select id from pgbroker.run_group where ended_at is null
 union
 select run_group_id from pgbroker.run_group_delta
@@ -103,11 +79,7 @@ order by 1;
 
 -- name: clear_copied_state
 -- purpose: forget the state that could restore a job, raise an alert or hold back new jobs, and take a new identity
--- params:
--- returns: nothing
--- moves:
 -- locks:   the changed rows
--- index:
 -- A dependency update can restore cancelled jobs. Alerts are raised from statistics, missed runs and breakers' changes.
 -- The salt is part of ctx.idempotency_key and of the folder in PAYLOAD_STORAGE.
 with dependency_updates as (delete from pgbroker.parent_ending),

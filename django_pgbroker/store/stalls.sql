@@ -22,8 +22,6 @@ id, queue_id, job_type_id, state, claim_order, coalesce(lease_expires_at, availa
 -- params:  queues text[], head bigint (rows scanned per queue and state), bound bigint (running rows scanned),
 --          watched bigint[] (the jobs to choose again if they are still waiting)
 -- returns: one DueJob per row
--- moves:
--- locks:   none
 -- index:   job_claim, job_due, job_running, job_pkey, execution_pkey
 -- Paused queues, quarantined types and tripped breakers are left out. So are parked and blocked jobs, which covers every
 -- limit except a queue's own. A postponed job is due again within five minutes, and is briefly running at each try.
@@ -135,8 +133,6 @@ left join lateral (
 -- params:  bound bigint (running rows scanned), since timestamptz
 -- returns: worker_id, queue_id, job type name, fair_tenant_id, jobs, the highest claim_order among those claimed since
 --          then, the highest suspicion
--- moves:
--- locks:   none
 -- index:   job_running
 select
     worker_id, queue_id, (select name from pgbroker.job_type where job_type.id = job_type_id), fair_tenant_id, count(*),
@@ -152,8 +148,6 @@ group by worker_id, queue_id, job_type_id, fair_tenant_id;
 -- purpose: find the queues in which an attempt has ended since the minute of a given time, within the last hour
 -- params:  since timestamptz
 -- returns: queue_id
--- moves:
--- locks:   none
 -- index:   stat_minute_pkey
 select queue_id
 from pgbroker.stat_minute
@@ -167,8 +161,6 @@ group by queue_id;
 --          job of their type and queue running since
 -- params:  ids bigint[], seconds float8 (how recently)
 -- returns: id
--- moves:
--- locks:   none
 -- index:   job_pkey, stat_minute_pkey
 with ran as materialized (
     select queue_id, job_type_id, max(minute) as minute
@@ -198,8 +190,6 @@ where coalesce(
 -- params:  id bigint, bound bigint (rows counted)
 -- returns: the later jobs of its sequence, the jobs that depend on it, its run group, the name of its schedule; no row if
 --          it has finished
--- moves:
--- locks:   none
 -- index:   job_pkey, job_sequence, job_dependency_parent, job_payload_pkey
 select
     (select count(*) from (
@@ -219,8 +209,6 @@ where id = %(id)s::bigint;
 -- purpose: read what the last check for stalls has stored
 -- params:  kind text
 -- returns: the database's time, the time of that check and its details as JSON (both null if there was none)
--- moves:
--- locks:   none
 -- index:   alert_pkey
 select pgbroker.clock(), occurred_at, details::text
 from (select) as always
@@ -231,7 +219,5 @@ left join pgbroker.alert on kind = %(kind)s::text and subject = '';
 -- purpose: read the state of a job that was reported as stalled
 -- params:  id bigint
 -- returns: state; no row if it has finished
--- moves:
--- locks:   none
 -- index:   job_pkey
 select state from pgbroker.job where id = %(id)s::bigint;

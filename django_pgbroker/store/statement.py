@@ -1,7 +1,8 @@
 """Load the named SQL statements from the ``.sql`` files in this package, and expand their placeholders on first use.
 
 A file has any number of blocks. ``-- name: claim_jobs`` starts a statement, and ``-- fragment: claim_order`` starts a
-piece of SQL that statements share. Names are unique across all files.
+piece of SQL that statements share. Names are unique across all files. A statement's header leaves out the fields that
+would be empty.
 
 - ``{{ job.pending }}`` becomes the stored number of an enum member. ``ENUMS`` lists the prefixes.
 - ``{{ name }}`` becomes the text of that fragment, which may contain placeholders itself.
@@ -56,7 +57,8 @@ _PLACEHOLDER = re.compile(r"\{\{\s*(?P<name>[\w.]+)(?:\((?P<arguments>(?:(?!\{\{
 _ARGUMENT = re.compile(r"\$(\d+)")
 _PARAMETER = re.compile(r"%\((\w+)\)s")
 _BLOCK = re.compile(r"^-- (name|fragment): (\w+)\n", re.MULTILINE)
-_FIELD = re.compile(r"^-- (?P<name>purpose|params|returns|moves|locks|index):\s*(?P<text>.*)$")
+_FIELDS = ("purpose", "params", "returns", "moves", "locks", "index")
+_FIELD = re.compile(rf"^-- (?P<name>{'|'.join(_FIELDS)}):\s*(?P<text>.*)$")
 _CONTINUED = re.compile(r"^--\s{2,}(?P<text>\S.*)$")
 
 
@@ -84,7 +86,7 @@ class Statement:
     def moves(self) -> list[tuple[str, str]]:
         """The state transitions in the header, as pairs of names. The first is empty for a new job."""
         pairs = []
-        for move in filter(None, (part.strip() for part in self.header.get("moves", "").split(","))):
+        for move in filter(None, (part.strip() for part in self.header["moves"].split(","))):
             origins, _, targets = move.partition("->")
             pairs += [
                 (origin.strip(), target.strip()) for origin in origins.split("|") for target in targets.split("|")
@@ -166,7 +168,7 @@ def _read(name: str) -> Statement:
 
 
 def _read_header(lines: list[str]) -> dict[str, str]:
-    header: dict[str, str] = {}
+    header = dict.fromkeys(_FIELDS, "")
     current = None
     for line in lines:
         if not line.startswith("--"):

@@ -12,7 +12,6 @@ from (select $1 * interval '1 second' as step) as given
 -- params:  batch bigint (queues), bound bigint (rows counted per state), head bigint (rows scanned for the age),
 --          max_age_seconds float8 (samples younger than this are skipped)
 -- returns: nothing; the row count is the number of queues sampled
--- moves:
 -- locks:   queue rows by id, after counting, skipping locked rows
 -- index:   job_claim, job_due, job_running, job_blocked, job_parked
 with stale as materialized (
@@ -47,8 +46,6 @@ where queue.id = sample.id and queue.id = any (array(select id from free));
 -- purpose: sample every queue without storing the result, for pages that are opened while no worker samples
 -- params:  bound bigint (rows counted per state), head bigint (rows read for the age)
 -- returns: id, oldest, pending, running, scheduled, blocked, parked
--- moves:
--- locks:   none
 -- index:   job_claim, job_due, job_running, job_blocked, job_parked
 -- The array keeps the planner from expecting hundreds of queues in a table that was never analyzed.
 with stale as (select unnest(array(select id from pgbroker.queue)) as id),
@@ -76,7 +73,6 @@ select id, oldest, pending, running, scheduled, blocked, parked from sample;
 -- purpose: delete old per-minute statistics
 -- params:  days int, batch bigint
 -- returns: nothing; the row count is the number deleted
--- moves:
 -- locks:   stat_minute rows, oldest minute first, skipping locked rows
 -- index:   stat_minute_pkey, stat_summary_pkey
 delete from pgbroker.stat_minute
@@ -94,7 +90,6 @@ where ctid = any (array(
 -- purpose: add the next whole minutes of stat_minute to stat_summary and stat_total; the caller holds the maintenance task's lock
 -- params:  batch bigint (rows, rounded up to a whole minute), steps int[] (seconds, including 60)
 -- returns: count (rows read)
--- moves:
 -- locks:   stat_summary and stat_total rows
 -- index:   stat_minute_pkey, stat_summary_pkey
 -- A minute is added once, a minute after it ended, so that the acknowledgements that it counts have committed.
@@ -135,8 +130,6 @@ select count from due;
 -- name: prune_stat_summary
 -- purpose: delete the steps that are past their period
 -- params:  points int (steps of the longest chart), steps int[] (seconds), days int
--- returns: nothing
--- moves:
 -- locks:   stat_summary rows
 -- index:   stat_summary_pkey
 delete from pgbroker.stat_summary
@@ -161,7 +154,6 @@ where ctid = any (array(
 -- purpose: move rows of stat_delta to stat_total; the caller holds the maintenance task's lock
 -- params:  batch bigint
 -- returns: count (rows moved)
--- moves:
 -- locks:   stat_delta and stat_total rows
 -- index:   stat_delta_pkey, stat_total_pkey
 with taken as (
@@ -180,9 +172,6 @@ select count(*) from taken;
 -- params:  step int (seconds), points int (steps), queue_id bigint (0: all), bound bigint (executions),
 --          tenant_ids bigint[]
 -- returns: start, is_complete, starts_at, measure, bucket, jobs, microseconds (one row with nulls if nothing ran)
--- moves:
--- locks:   none
--- index:
 -- The planner uses execution_tenant and archived_job_tenant if it sees that the IDs leave out the first tenant. The
 -- first condition on finished_at tells it the length of the range.
 -- The wait is known only for the attempt that finished its job.
@@ -227,8 +216,6 @@ left join (
 -- purpose: read a chart's range from stat_summary, and from the newest rows of stat_minute that it doesn't include yet
 -- params:  step int (seconds), points int (steps), queue_id bigint (0: all), bound bigint (rows of stat_minute)
 -- returns: start, is_complete, starts_at, measure, bucket, jobs, microseconds (one row with nulls if nothing ran)
--- moves:
--- locks:   none
 -- index:   stat_minute_pkey, stat_summary_pkey
 -- A limit that it can't evaluate makes a planner without statistics use the index order.
 with period as materialized (

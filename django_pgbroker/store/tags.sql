@@ -4,8 +4,6 @@
 -- name: insert_tags
 -- purpose: tag new jobs
 -- params:  by position: ids bigint[], tenants text[], tags text[]
--- returns: nothing
--- moves:
 -- locks:   only the new rows
 -- index:   tenant_name_key
 insert into pgbroker.job_tag (job_id, tenant_id, tag)
@@ -17,8 +15,6 @@ on conflict do nothing;
 -- name: tag_existing_jobs
 -- purpose: add tags to jobs that may have been deleted
 -- params:  by position: ids bigint[], tenants text[], tags text[]
--- returns: nothing
--- moves:
 -- locks:   the new rows, in a fixed order; waits for a transaction that is adding the same tag
 -- index:   tenant_name_key, job_pkey, archived_job_pkey
 insert into pgbroker.job_tag (job_id, tenant_id, tag)
@@ -33,8 +29,6 @@ on conflict do nothing;
 -- purpose: find the live and archived jobs with a tag in one snapshot, newest first
 -- params:  tag text, tenant text (or null), most bigint (or null)
 -- returns: id
--- moves:
--- locks:   none
 -- index:   job_tag_pkey, job_pkey, archived_job_pkey
 -- With "tag = ...", the planner could walk job_tag_job through the rows of every other tag.
 -- The inner limit removes nothing. The planner can't evaluate it, so it prefers the index order to sorting all matches.

@@ -29,8 +29,6 @@ exists (
 -- purpose: find whether a history partition has a row of a tenant under a legal hold
 -- params:  parent text, lower timestamptz, upper timestamptz
 -- returns: true or false
--- moves:
--- locks:   none
 -- index:   archived_job_tenant, execution_tenant
 select case when %(parent)s::text = 'execution' then {{ has_held_row(execution) }}
     else {{ has_held_row(archived_job_finished) }}
@@ -41,7 +39,6 @@ end;
 -- purpose: read the next jobs of one partition, and lock those that no legal hold covers
 -- params:  lower timestamptz, upper timestamptz, after bigint, batch bigint
 -- returns: the last ID read (null: the partition's end), the locked IDs
--- moves:
 -- locks:   archived rows, skipping locked rows
 -- index:   archived_job_pkey
 with seen as materialized (
@@ -66,8 +63,6 @@ select
 -- purpose: read the next executions of one partition, and return the jobs of those that no legal hold covers
 -- params:  lower timestamptz, upper timestamptz, after bigint (a job ID), batch bigint
 -- returns: the last job ID read (null: the partition's end), the job IDs
--- moves:
--- locks:   none
 -- index:   execution_pkey
 with seen as materialized (
     select job_id, tenant_id
@@ -84,8 +79,6 @@ select
 -- name: trim_executions
 -- purpose: delete the executions of some jobs up to a time. The setting lasts until the transaction ends.
 -- params:  ids bigint[], upper timestamptz
--- returns: nothing
--- moves:
 -- locks:   the executions
 -- index:   execution_pkey
 select pgbroker.trim_history(%(ids)s::bigint[], '{}', '{}')
@@ -110,8 +103,6 @@ where quota is not null and not {{ is_held(tenant.id) }}
 -- purpose: find the first tenant with a history quota, starting at an ID
 -- params:  quotas text (JSON), first bigint
 -- returns: id, name, max_jobs, max_bytes
--- moves:
--- locks:   none
 -- index:   tenant_pkey
 {{ history_quotas }} and id >= %(first)s::bigint
 order by id
@@ -123,7 +114,6 @@ limit 1;
 -- params:  tenant_id bigint, before bigint (an ID), jobs bigint and bytes bigint (the totals of the newer jobs),
 --          max_jobs bigint (or null), max_bytes bigint (or null), batch bigint, policy text (null)
 -- returns: the last ID read (null: the end), the new totals of jobs and bytes, the locked IDs
--- moves:
 -- locks:   archived rows, skipping locked rows
 -- index:   archived_job_tenant, archived_job_pkey
 -- The index on the tenant leaves out the first tenant, so its jobs are picked from a batch of all tenants' jobs.

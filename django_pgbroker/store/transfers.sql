@@ -5,9 +5,6 @@
 -- purpose: open a cursor on the arguments of the first of some claimed jobs, up to the job that takes their size to a
 --          limit
 -- params:  ids bigint[] (in order), bytes bigint, row_bytes bigint
--- returns: nothing
--- moves:
--- locks:   none
 -- index:   job_payload_pkey
 -- The recursion stops at the limit. A window function would decompress the arguments of all the jobs.
 -- They are split as bytes, because finding a character takes a scan from the start.
@@ -40,21 +37,12 @@ cross join generate_series(1, greatest(length(payload.encoded), 1), %(row_bytes)
 
 -- name: fetch_arguments
 -- purpose: read the next piece of the cursor of open_arguments
--- params:
 -- returns: a job's ID and the next part of its arguments as UTF-8, which is empty if its payload is gone
--- moves:
--- locks:   none
--- index:
 fetch 32 pgbroker_arguments;
 
 
 -- name: close_arguments
 -- purpose: close the cursor of open_arguments, which a test's transaction would keep
--- params:
--- returns: nothing
--- moves:
--- locks:   none
--- index:
 close pgbroker_arguments;
 
 
@@ -62,19 +50,12 @@ close pgbroker_arguments;
 -- purpose: pass one piece of an array of results, reasons and errors to acknowledge_jobs
 -- params:  number bigint (from 1), piece text
 -- returns: one row
--- moves:
--- locks:   none
--- index:
 select set_config('pgbroker.results_' || %(number)s::bigint, %(piece)s::text, true) is not null;
 
 
 -- name: restart_transaction_timeout
 -- purpose: start transaction_timeout again
--- params:
 -- returns: two rows, or none before PostgreSQL 17, which lacks the setting
--- moves:
--- locks:   none
--- index:
 -- Only zero stops the timer of a transaction that has begun.
 select set_config('transaction_timeout', value, true)
 from unnest(array['0', current_setting('transaction_timeout', true)]) as value

@@ -90,8 +90,6 @@ order by 1;
 -- purpose: count the pending jobs of each type at the head of each unpaused queue; none if all workers have stopped
 -- params:  batch bigint (pending rows scanned in the head of each queue)
 -- returns: job_type_id, queue, job_type name, waiting (among the rows scanned); most jobs first
--- moves:
--- locks:   none
 -- index:   job_claim
 with pending as materialized (
     select queue.name as queue, head.job_type_id, count(*) as waiting
@@ -118,8 +116,6 @@ order by pending.waiting desc, pending.queue, job_type.name;
 -- params:  batch bigint (parked jobs scanned per type), head bigint (pending jobs scanned per queue), lost_after float8
 --          (heartbeats)
 -- returns: name, waiting (among the rows scanned)
--- moves:
--- locks:   none
 -- index:   job_claim, job_parked
 -- Maintenance parks these jobs on their negated type ID, so an index finds them. Those that aren't parked yet are
 -- either at the head of their queue or don't slow down claims.
@@ -173,8 +169,6 @@ order by waiting desc, name;
 -- params:  declared text[] (job types in this process's code), head bigint (rows scanned per queue and state),
 --          lost_after float8 (heartbeats)
 -- returns: name
--- moves:
--- locks:   none
 -- index:   job_claim, job_due, job_parked
 -- No job is read if every job type is known.
 with known as materialized (
@@ -226,8 +220,6 @@ order by name;
 -- purpose: count the unfinished Celery tasks of the types that this code doesn't have, for the doctor
 -- params:  declared text[] (job types in this process's code), lost_after float8 (heartbeats), most bigint (jobs to check)
 -- returns: name, count, whether a live worker has the type
--- moves:
--- locks:   none
 -- index:   job_payload_pkey
 -- No job is read if every job type is declared. Otherwise this can read all of them, because no index has the type.
 with unknown as materialized (

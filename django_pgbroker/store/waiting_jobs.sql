@@ -87,10 +87,7 @@ where {{ note_pending_jobs(array(select id from promoted)) }};
 
 -- name: find_due_queues
 -- purpose: list the queues that have scheduled jobs that are due
--- params:
 -- returns: id, name
--- moves:
--- locks:   none
 -- index:   job_due
 select queue.id, queue.name
 from pgbroker.queue as queue

@@ -6,8 +6,6 @@
 -- params:  queue_ids bigint[], and by the same position: type_lists bigint[] (a position in the next two);
 --          job_type_lists text[], version_lists text[] (array literals, as for claim_jobs), most bigint
 -- returns: one QueueCheck per queue, in order, except that its seconds count from the start of the statement
--- moves:
--- locks:   none
 -- index:   job_claim, job_due, limit_key_due
 -- It may count jobs that a limit or a circuit breaker blocks, but must not miss any. So a queue with more jobs than it
 -- reads counts as full, whatever their types. A read-only server reports a job, because workers detect it by a failed claim.
@@ -61,7 +59,6 @@ order by position;
 -- purpose: record a worker's wake groups, and list the workers of each group that it joins or leaves
 -- params:  worker_id bigint, registration text, group_ids bigint[]
 -- returns: a group's ID and the IDs of its workers; no rows if the worker's row is missing or locked
--- moves:
 -- locks:   the worker's row, skipped if it is locked
 -- index:   worker_pkey, worker_live
 -- The IDs must fit in a notification. Any further workers respond to every job.

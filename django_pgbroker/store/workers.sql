@@ -7,8 +7,6 @@
 --          concurrency int, heartbeat_seconds float8, registration text, is_celery boolean,
 --          at_most_once_type_ids bigint[] (the types whose starts the worker commits first)
 -- returns: id, the time as epoch float8
--- moves:
--- locks:   none
 -- index:   worker_pkey
 insert into pgbroker.worker (
     name, hostname, version, process_id, queues, job_type_ids, concurrency, heartbeat_seconds, registration, is_celery,
@@ -27,7 +25,6 @@ returning id, extract(epoch from pgbroker.clock())::float8;
 -- params:  worker_id bigint, registration text, queues text (JSON: name to weight), job_type_ids bigint[],
 --          at_most_once_type_ids bigint[]
 -- returns: nothing; no row is changed if the worker's row is missing or locked
--- moves:
 -- locks:   the worker's row, skipped if it is locked
 -- index:   worker_pkey
 update pgbroker.worker
@@ -46,7 +43,6 @@ where id = (select id from pgbroker.worker where id = %(worker_id)s::bigint for 
 --          paused queues as a JSON array, the tokens of requested stacks (or null), and a JSON object of arrays: the IDs
 --          of suspended types and queues and of probes, and the latest thousand quarantined and muted fingerprints; no
 --          row if the worker's row is missing or locked
--- moves:
 -- locks:   the worker's row, skipped if it is locked, so that an operator's open transaction can't cost it its leases
 -- index:   worker_pkey, job_pkey
 -- A job is only reported as a probe if it is a probe of every tripped breaker that guards it.
@@ -104,11 +100,7 @@ returning drain_requested_at is not null, stop_requested_at is not null, extract
 
 -- name: limit_lock_wait
 -- purpose: keep a locked table from occupying a worker's shared connection
--- params:
 -- returns: the new value
--- moves:
--- locks:   none
--- index:
 select set_config('lock_timeout', '200ms', true);
 
 
@@ -117,7 +109,6 @@ select set_config('lock_timeout', '200ms', true);
 -- params:  worker_id bigint, group bigint, count bigint (the leases per group), seconds float8 (the longest interval),
 --          preferred bigint (or null: a group whose leases make this group's unnecessary)
 -- returns: whether to run the tasks, the seconds until the next call
--- moves:
 -- locks:   the worker's row, skipped if it is locked
 -- index:   worker_live, worker_pkey
 -- Workers that ask at the same time can all get a lease. At the next call, only the oldest workers keep theirs.
@@ -164,8 +155,6 @@ select is_elected, seconds from answer;
 -- name: mark_worker_stopped
 -- purpose: mark a worker as stopped
 -- params:  worker_id bigint, registration text, reason text
--- returns: nothing
--- moves:
 -- locks:   the worker's own row
 -- index:   worker_pkey
 update pgbroker.worker
@@ -177,9 +166,6 @@ where id = %(worker_id)s::bigint and {{ is_registered }};
 -- purpose: terminate the backend of a connection that this worker has lost, and wait for it to exit
 -- params:  process_id bigint
 -- returns: whether it has exited; no row if it already had
--- moves:
--- locks:   none
--- index:
 -- Comparing application_name with this connection's guards against a reused process ID.
 select pg_terminate_backend(pid, 5000)
 from pg_stat_activity
@@ -194,8 +180,6 @@ where pid = %(process_id)s::bigint
 -- purpose: list the types of the pending jobs that a worker with --until-empty leaves in a queue
 -- params:  queue_id bigint
 -- returns: names of job types among the first 1,000 pending jobs
--- moves:
--- locks:   none
 -- index:   job_claim
 select distinct (select name from pgbroker.job_type where job_type.id = pending.job_type_id)
 from (
@@ -211,8 +195,6 @@ from (
 -- purpose: list the types of the retries that a worker with --until-empty leaves in a queue
 -- params:  queue_id bigint
 -- returns: names of job types with a retry among the first 1,000 scheduled jobs
--- moves:
--- locks:   none
 -- index:   job_due
 select distinct (select name from pgbroker.job_type where job_type.id = scheduled.job_type_id)
 from (
@@ -238,8 +220,6 @@ where attempt > 0;
 --          of a paused queue don't count
 -- params:  queue_id bigint, job_type_ids bigint[], versions bigint[], retry_seconds float8
 -- returns: one boolean
--- moves:
--- locks:   none
 -- index:   job_claim
 -- Neither a distant retry nor a blocked job counts, so the jobs behind them in a sequence don't either.
 select
@@ -277,8 +257,6 @@ select
 -- purpose: check whether an unpaused queue has jobs that this worker could run now, or that only wait for a rate limit, for --burst
 -- params:  queue_id bigint, job_type_ids bigint[], versions bigint[]
 -- returns: one boolean
--- moves:
--- locks:   none
 -- index:   job_claim, job_due, job_parked
 select (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bigint) and exists (
     select
@@ -301,7 +279,6 @@ select (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bi
 -- params:  worker_id bigint
 -- returns: name, stop reason (null: running), queues (JSON object or array), whether to drain, whether to stop, the
 --          requested concurrency (null: as at startup), paused queues (JSON array); no row if it doesn't exist
--- moves:
 -- locks:   the worker's row
 -- index:   worker_pkey
 select
@@ -316,8 +293,6 @@ for no key update;
 -- purpose: store control commands in a locked worker's row, for its next heartbeat to read
 -- params:  worker_id bigint, drain, stop bool (the time of the first true is kept), concurrency int (or null),
 --          paused_queues jsonb
--- returns: nothing
--- moves:
 -- locks:   the worker's row
 -- index:   worker_pkey
 update pgbroker.worker
@@ -332,7 +307,6 @@ where id = %(worker_id)s::bigint;
 -- purpose: mark the workers that have missed five heartbeats as stopped
 -- params:  batch bigint
 -- returns: id, name, seconds since the last heartbeat
--- moves:
 -- locks:   worker rows, oldest heartbeat first, skipping locked rows
 -- index:   worker_live
 with silent as materialized (
@@ -354,7 +328,6 @@ returning id, name, extract(epoch from pgbroker.clock() - heartbeat_at)::float8;
 -- purpose: delete the workers that stopped long enough ago
 -- params:  days int, batch bigint
 -- returns: id
--- moves:
 -- locks:   worker rows, by id, skipping locked rows
 -- index:   worker_pkey
 with old as materialized (

@@ -8,8 +8,6 @@ from django.db import connection
 from django_pgbroker.domain.states import TRANSITIONS, JobState, is_legal
 from django_pgbroker.store.statement import _FRAGMENTS, _SOURCES, expand, statement, statement_names
 
-FIELDS = {"purpose", "params", "returns", "moves", "locks", "index"}
-
 #: Legal state transitions that no statement makes yet, with the action that will. Remove an entry once it exists.
 TRANSITIONS_WITHOUT_AN_ACTION: dict[tuple[str, str], str] = {}
 
@@ -45,11 +43,9 @@ def declared_params(header: str) -> set[str]:
     return {word for word in words if not _TYPE.match(word) and word not in _GLUE}
 
 
-def test_a_statement_has_all_fields_of_the_header():
+def test_a_statement_states_its_purpose_and_its_locks():
     for each in ALL:
-        assert set(each.header) == FIELDS, each.name
         assert each.header["purpose"], each.name
-        assert each.header["returns"], each.name
         assert each.header["locks"] or not re.search(r"\bfor (no key )?update\b|\bupdate pgbroker", each.text), (
             each.name
         )

@@ -47,9 +47,9 @@ def test_a_file_has_several_statements_with_their_own_headers(tmp_path, monkeypa
     text = "-- About this file.\n\n-- name: one\n-- purpose: First.\nselect 1;\n\n\n-- name: two\nselect 2;\n"
     loader = load(tmp_path, monkeypatch, {"a.sql": text})
 
-    assert [(each.text, each.header) for each in map(loader.statement, loader.statement_names())] == [
-        ("select 1", {"purpose": "First."}),
-        ("select 2", {}),
+    assert [(each.text, each.header["purpose"]) for each in map(loader.statement, loader.statement_names())] == [
+        ("select 1", "First."),
+        ("select 2", ""),
     ]
 
 

@@ -6,7 +6,6 @@
 -- params:  breakers text (a JSON array of objects: name, queue, job_types, failures, share, window_seconds,
 --          open_seconds, probes)
 -- returns: id, name, window_seconds, queue_id (or null), job_type_ids of each
--- moves:
 -- locks:   breaker rows by name, so that workers that start together don't deadlock
 -- index:   breaker_name_key
 insert into pgbroker.breaker as breaker (
@@ -37,8 +36,6 @@ returning id, name, window_seconds, queue_id, job_type_ids;
 -- name: move_breaker_state
 -- purpose: open the breaker of a renamed job type in place of the open breakers of its former names, and close those
 -- params:  name text, former_names text[]
--- returns: nothing
--- moves:
 -- locks:   those breakers' rows by name, and only if a former one is not closed
 -- index:   breaker_name_key
 -- If the new name's breaker is already tripped, it changes only if an operator holds a former breaker open.
@@ -80,7 +77,6 @@ from changes;
 -- purpose: add a worker's failure and success counts to breakers, and open those that reach their threshold
 -- params:  ids bigint[] (sorted, unique), and by the same position: failures bigint[], successes bigint[]
 -- returns: id, name, whether this opened it, the reason; no row for a breaker that is locked or deleted
--- moves:
 -- locks:   breaker rows by id, skipping locked rows; the worker keeps those counts and retries
 -- index:   breaker_pkey
 -- The sliding window has two halves, the current and the previous one. Late counts go to the half in which they arrive.
@@ -158,7 +154,6 @@ from judged;
 -- params:  batch bigint
 -- returns: id, name, state, queue_id (or null), job_type_ids, probe_count, probe_ids, changed_at, whether its open
 --          period is over, whether its probes are overdue, whether no process has declared it for three hours
--- moves:
 -- locks:   the breakers' rows, skipping locked rows
 -- index:   breaker_tripped
 -- Open breakers come first, because evaluating one changes its state. The rest are in random order, so that none
@@ -181,8 +176,6 @@ for no key update skip locked;
 -- params:  ids bigint[], since timestamptz (when it became half-open), queue_id bigint (the guarded queue, or null),
 --          is_overdue boolean (give up on probes that no worker has claimed)
 -- returns: id, 'passed' | 'failed' | 'waiting' | 'gone' (it won't give a result soon, and must be replaced)
--- moves:
--- locks:   none
 -- index:   job_pkey, execution_pkey
 -- 'failed' is checked first, because a job that waits for a retry is pending like one that hasn't run. A claim from
 -- before the breaker became half-open isn't a probe, whatever its outcome.
@@ -229,8 +222,6 @@ left join lateral (
 -- purpose: list the exception classes of the probes that failed since their breaker became half-open
 -- params:  ids bigint[], since timestamptz
 -- returns: id, the names of the classes
--- moves:
--- locks:   none
 -- index:   execution_pkey
 select probe.id, errors.classes
 from unnest(%(ids)s::bigint[]) as probe (id)
@@ -396,7 +387,6 @@ order by 1;
 -- purpose: replace the probes of a half-open breaker, and remove the extra attempt from the jobs that are dropped
 -- params:  breaker_id bigint, probe_ids bigint[]
 -- returns: id
--- moves:
 -- locks:   the breaker's row, which the caller has locked; job rows, skipping locked rows
 -- index:   breaker_pkey, job_pkey
 -- A half-open breaker counts nothing, so window_began_at records when its probes were chosen. A running job keeps its
@@ -429,7 +419,6 @@ returning id;
 -- params:  breaker_id bigint, from_state, to_state smallint, actor text (null: automatic), reason text (or null), stays
 --          boolean (keep it open until it is closed manually), probe_ids bigint[]
 -- returns: id; no row if it is no longer in from_state
--- moves:
 -- locks:   the breaker's row
 -- index:   breaker_pkey
 -- Closing a breaker resets its counters.
@@ -459,11 +448,8 @@ returning breaker_id;
 
 -- name: remove_stale_breakers
 -- purpose: delete closed breakers that no process has declared for a day, with their history
--- params:
 -- returns: name
--- moves:
 -- locks:   those breaker rows
--- index:
 with removed as (
     delete from pgbroker.breaker
     where state = {{ breaker.closed }} and declared_at < (select pgbroker.clock()) - interval '1 day'
@@ -481,7 +467,6 @@ from removed;
 -- purpose: lock a breaker for an operator's action
 -- params:  name text
 -- returns: id, state, whether it stays open until it is closed manually, job_type_ids, queue_id (or null)
--- moves:
 -- locks:   the breaker's row
 -- index:   breaker_name_key
 select id, state, state = {{ breaker.open }} and probes_at is null, job_type_ids, queue_id
@@ -492,11 +477,7 @@ for no key update;
 
 -- name: find_breaker_names
 -- purpose: list the names of all breakers, to suggest one
--- params:
 -- returns: name
--- moves:
--- locks:   none
--- index:
 select name
 from pgbroker.breaker
 order by name;

@@ -7,7 +7,6 @@
 -- params:  ids bigint[] (deltas that the caller has locked), sample_seconds float8 (the age at which a traceback is
 --          replaced)
 -- returns: the number of deltas processed
--- moves:
 -- locks:   the deltas and the existing groups, which the caller has locked; then the groups' members
 -- index:   error_delta_pkey, error_group_pkey, error_group_member_key, execution_pkey
 -- Run this after taking the locks, so that its snapshot includes the work of any concurrent aggregation.
@@ -129,7 +128,6 @@ select count(*) from taken;
 -- purpose: lock the oldest error deltas
 -- params:  batch bigint, held bigint[] (fingerprints of locked groups, whose deltas are skipped)
 -- returns: id, fingerprint
--- moves:
 -- locks:   the deltas by id, waiting for a concurrent aggregation, so that an error is added before it is subtracted
 -- index:   error_delta_pkey
 select id, fingerprint
@@ -144,7 +142,6 @@ for update;
 -- purpose: lock the groups that deltas are about to be added to
 -- params:  fingerprints bigint[]
 -- returns: the fingerprints of the groups that another transaction has locked; a group that doesn't exist yet is free
--- moves:
 -- locks:   groups by fingerprint, skipping locked rows, so that an operator's open transaction only delays one group
 -- index:   error_group_pkey
 with free as materialized (
@@ -163,7 +160,6 @@ where fingerprint = any (%(fingerprints)s::bigint[]) and fingerprint not in (sel
 -- purpose: delete old error groups that have no dead letters, mute, quarantine, note or tenant under a legal hold
 -- params:  days int, batch bigint
 -- returns: the number of groups deleted
--- moves:
 -- locks:   groups, least recently seen first, skipping locked rows; then their members
 -- index:   error_group_seen, job_parked, error_group_member_key
 -- The conditions are checked again under the lock, so a group that was just seen is kept. So is a group that jobs are
@@ -208,8 +204,6 @@ select count(*) from pruned;
 -- purpose: count the tenants and job types that error groups affect, for a list page
 -- params:  fingerprints bigint[], most bigint (members scanned per group)
 -- returns: fingerprint, tenants, job types; these are lower bounds if a group has more members
--- moves:
--- locks:   none
 -- index:   error_group_member_key
 select wanted.fingerprint, counted.tenants, counted.job_types
 from unnest(%(fingerprints)s::bigint[]) as wanted (fingerprint)
@@ -229,7 +223,6 @@ cross join lateral (
 -- purpose: mute an error group's alerts in the log, and write an audit entry
 -- params:  fingerprint bigint, target jsonb, actor, source text; reason text (or null)
 -- returns: id of the audit entry; no row if it is already muted with this reason or doesn't exist
--- moves:
 -- locks:   the group's row
 -- index:   error_group_pkey
 with held as materialized (
@@ -256,7 +249,6 @@ returning id;
 -- purpose: unmute an error group, and write an audit entry
 -- params:  fingerprint bigint, target jsonb, actor, source text; reason text (or null)
 -- returns: id of the audit entry; no row if it isn't muted or doesn't exist
--- moves:
 -- locks:   the group's row
 -- index:   error_group_pkey
 with held as materialized (
@@ -282,7 +274,6 @@ returning id;
 -- purpose: replace an error group's note, and write an audit entry
 -- params:  fingerprint bigint, target jsonb, note text (null removes it), actor, source text; reason text (or null)
 -- returns: id of the audit entry; no row if the note is unchanged or the group doesn't exist
--- moves:
 -- locks:   the group's row
 -- index:   error_group_pkey
 with held as materialized (

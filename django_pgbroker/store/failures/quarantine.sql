@@ -5,7 +5,6 @@
 -- purpose: lock a job type for an operator's action
 -- params:  name text
 -- returns: id, whether it is quarantined, quarantine_reason
--- moves:
 -- locks:   the type's row
 -- index:   job_type_name_key
 select id, quarantined_at is not null, quarantine_reason
@@ -18,7 +17,6 @@ for no key update;
 -- purpose: quarantine a job type, or release it and reset its crash count
 -- params:  id bigint, is_quarantined boolean, actor text, reason text (or null)
 -- returns: id
--- moves:
 -- locks:   the type's row, which the caller has locked
 -- index:   job_type_pkey
 update pgbroker.job_type
@@ -35,7 +33,6 @@ returning id;
 -- purpose: lock an error group for an operator's action
 -- params:  fingerprint bigint
 -- returns: error_class, whether it is quarantined, quarantine_reason
--- moves:
 -- locks:   the group's row
 -- index:   error_group_pkey
 select error_class, quarantined_at is not null, quarantine_reason
@@ -48,7 +45,6 @@ for no key update;
 -- purpose: quarantine the jobs of an error group, or release them
 -- params:  fingerprint bigint, is_quarantined boolean, actor text, reason text (or null)
 -- returns: fingerprint
--- moves:
 -- locks:   the group's row, which the caller has locked
 -- index:   error_group_pkey
 update pgbroker.error_group
@@ -63,8 +59,6 @@ returning fingerprint;
 -- purpose: find which of these errors are quarantined, before maintenance requeues the jobs that it reclaims
 -- params:  fingerprints bigint[]
 -- returns: fingerprint
--- moves:
--- locks:   none
 -- index:   error_group_pkey
 select fingerprint
 from pgbroker.error_group
@@ -73,11 +67,7 @@ where fingerprint = any (%(fingerprints)s::bigint[]) and quarantined_at is not n
 
 -- name: find_type_names
 -- purpose: list the names of all job types, to suggest one
--- params:
 -- returns: name
--- moves:
--- locks:   none
--- index:
 select name
 from pgbroker.job_type
 order by name;
@@ -87,7 +77,6 @@ order by name;
 -- purpose: count one worker crash for each job type, and quarantine the types that reach the limit
 -- params:  job_types text[], most bigint (crashes within the window), window_seconds float8
 -- returns: name and count of each type that was quarantined; name and null of each locked type, which isn't counted
--- moves:
 -- locks:   the types' rows by id, skipping locked rows, so that an operator's open transaction blocks nothing
 -- index:   job_type_name_key
 with held as materialized (
@@ -139,8 +128,6 @@ where name = any (%(job_types)s::text[]) and quarantined_at is null and id not i
 -- name: share_quarantine
 -- purpose: quarantine all names of a job type if one of them is quarantined
 -- params:  names text[]
--- returns: nothing
--- moves:
 -- locks:   the types' rows by name, like an operator's action, and only if one is quarantined
 -- index:   job_type_name_key
 with locked as materialized (

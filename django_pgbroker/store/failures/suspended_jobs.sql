@@ -61,10 +61,7 @@ order by 1, 2;
 
 -- name: find_released_keys
 -- purpose: find the parking keys whose quarantine or breaker has ended
--- params:
 -- returns: parked_on
--- moves:
--- locks:   none
 -- index:   job_parked
 -- There are few distinct keys, so they are found with a loose index scan. A type that no live worker knows is skipped,
 -- because its jobs would be parked again. Jobs that crashed their workers wait for an operator, although their error

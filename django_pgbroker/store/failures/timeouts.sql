@@ -4,8 +4,6 @@
 -- name: record_timeouts
 -- purpose: add the current attempt to a header that lists the job's timeouts, just before it is requeued
 -- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[]
--- returns: nothing
--- moves:
 -- locks:   the jobs, skipping locked ones as acknowledge_jobs does, and their payloads
 -- index:   job_running, job_payload_pkey
 -- This is no part of acknowledge_jobs, because the maintenance role runs that and can't update a payload.

@@ -131,7 +131,5 @@ set state = {{ job.running }},
 --          worker
 -- params:  worker_id bigint, registration text
 -- returns: one boolean
--- moves:
--- locks:   none
 -- index:   worker_pkey
 select {{ is_registered }};

@@ -9,9 +9,7 @@ case when %(is_bounded)s::boolean then pgbroker.clock() - interval '2 seconds' e
 
 -- name: lock_job_keys
 -- purpose: lock the keys of the jobs that a claim has handed over, and create the missing ones
--- params:
 -- returns: how many keys another transaction has locked
--- moves:
 -- locks:   rows of limit_key, skipping locked rows; up to 16 advisory locks, never waited for
 -- index:   limit_key_pkey
 -- An insert would wait for a concurrent insert of the same key, so it needs one of the advisory locks. Usage is read by the
@@ -211,8 +209,6 @@ where (
 -- purpose: lock the keys that may have room again, including those from list_unused_tokens, for wake_parked_jobs
 -- params:  key_ids bigint[], queue_ids bigint[] (also lock the keys whose next token is due for a job of these queues),
 --          is_bounded boolean (see timers_from)
--- returns: nothing
--- moves:
 -- locks:   rows of limit_key by id, waited for, so this must come before any claim of the transaction
 -- index:   limit_key_pkey, limit_key_due
 select set_config(
@@ -322,8 +318,6 @@ group by queue_id;
 --          queue's jobs (or null), and an array from admit_jobs: how many jobs were parked, how many need a free slot,
 --          and the job types of the parked ones; the seconds that the claim took, and the first claim_order that it
 --          found (see lease_candidates)
--- moves:
--- locks:   none
 -- index:   limit_key_due
 select
     (select is_fair from pgbroker.queue where id = %(queue_id)s::bigint),
@@ -345,8 +339,6 @@ select
 -- params:  after bigint, batch bigint
 -- returns: their IDs in order, the IDs of those that have room for a parked job, and of the limits among these that no
 --          claim has used for two seconds
--- moves:
--- locks:   none
 -- index:   job_parked
 with recursive waited_for (id) as (
     select %(after)s::bigint
@@ -415,7 +407,6 @@ select (select name from pgbroker.queue where queue.id = queue_id), count(*) fro
 -- purpose: delete the keys in one range of IDs that hold nothing and have not been used for a while
 -- params:  after bigint, batch bigint, idle_seconds float8
 -- returns: how many were deleted, and the last key scanned (null if there are no more)
--- moves:
 -- locks:   rows of limit_key, skipping locked rows
 -- index:   limit_key_pkey
 -- A transaction that changes a key after this statement's snapshot also sets used_at, which is checked under the lock.

@@ -45,7 +45,6 @@ select * from pgbroker.insert_keyed_job_v1(
 -- purpose: lock keys, and create the rows that are missing; a second statement reads them, with a snapshot from after the wait
 -- params:  keys text[] (unique)
 -- returns: nothing; the row count is the number of keys created
--- moves:
 -- locks:   the keys' rows in ID order; waits for a transaction that has locked or created one
 -- index:   job_key_pkey
 insert into pgbroker.job_key (id, held_until)
@@ -59,8 +58,6 @@ on conflict (id) do update set job_id = null where false;
 -- purpose: find the jobs that hold keys
 -- params:  keys text[]
 -- returns: key, job_id, request, the seconds left of its period; no row for a key that is free
--- moves:
--- locks:   none
 -- index:   job_key_pkey, job_pkey
 select id, job_id, request, date_part('epoch', held_until - pgbroker.clock())
 from pgbroker.job_key
@@ -71,8 +68,6 @@ where id = any (%(keys)s::uuid[]) and {{ is_key_held }};
 -- purpose: find out whether any of these keys has a row, held or not; this takes less planning than find_key_holders
 -- params:  keys text[]
 -- returns: one row if so
--- moves:
--- locks:   none
 -- index:   job_key_pkey
 select id from pgbroker.job_key where id = any (%(keys)s::uuid[]) limit 1;
 
@@ -80,8 +75,6 @@ select id from pgbroker.job_key where id = any (%(keys)s::uuid[]) limit 1;
 -- name: take_job_keys
 -- purpose: give keys to jobs
 -- params:  by position: keys text[], job_ids bigint[], tenants text[], periods float8[], requests text[] (or null)
--- returns: nothing
--- moves:
 -- locks:   the keys' rows, which the caller has locked
 -- index:   job_key_pkey, tenant_name_key
 -- The rows exist. ON CONFLICT reaches each one through the index, where a join could scan the table.
@@ -99,8 +92,6 @@ set job_id = excluded.job_id, tenant_id = excluded.tenant_id, held_until = exclu
 -- name: insert_job_keys
 -- purpose: create the keys of new jobs; fails if a key has a row
 -- params:  by position: keys text[] (unique), job_ids bigint[], tenants text[], periods float8[], requests text[] (or null)
--- returns: nothing
--- moves:
 -- locks:   the new rows in ID order; waits for a transaction that has created or changed one
 -- index:   job_key_pkey, tenant_name_key
 insert into pgbroker.job_key (id, job_id, tenant_id, held_until, request)
@@ -116,8 +107,6 @@ order by item.id;
 -- purpose: read the arguments of finished jobs
 -- params:  ids bigint[]
 -- returns: id, arguments (JSON text), version
--- moves:
--- locks:   none
 -- index:   archived_job_pkey
 select id, arguments::text, version
 from pgbroker.archived_job
@@ -128,8 +117,6 @@ where id = any (%(ids)s::bigint[]);
 -- purpose: find the unfinished jobs of a type that have an older version of its arguments, newest first
 -- params:  names text[] (the job type's name and aliases), version int
 -- returns: id, tenant (name), the seconds since it was enqueued
--- moves:
--- locks:   none
 -- index:   job_payload_pkey
 -- This scans the job table. It only runs at a deploy, for a job type that has both an upcaster and a unique or debounce key.
 select id, (select name from pgbroker.tenant where tenant.id = job.tenant_id), date_part('epoch', pgbroker.clock() - created_at)
@@ -143,7 +130,6 @@ order by id desc;
 -- purpose: scan the next keys whose period is over, and lock those that are free
 -- params:  after timestamptz, after_key text (the last key of the previous batch), batch bigint
 -- returns: the locked keys, and held_until and the ID of the batch's last key (null: the batch was not full)
--- moves:
 -- locks:   the free keys' rows, skipping locked rows
 -- index:   job_key_expiry, job_key_pkey, job_pkey
 with due as materialized (
@@ -167,8 +153,6 @@ left join (select * from due order by held_until desc, id desc limit 1) as last 
 -- name: delete_free_job_keys
 -- purpose: delete locked keys that are still free; the statement that locked them could not see a job committed meanwhile
 -- params:  keys text[]
--- returns: nothing
--- moves:
 -- locks:   the keys' rows, which the caller has locked
 -- index:   job_key_pkey, job_pkey
 delete from pgbroker.job_key
@@ -179,8 +163,6 @@ where id = any (%(keys)s::uuid[]) and not {{ is_key_held }};
 -- purpose: read the values that live or archived jobs were enqueued with
 -- params:  ids bigint[]
 -- returns: id, job_type (name), version, arguments and headers as text, run_group_id
--- moves:
--- locks:   none
 -- index:   job_pkey, job_payload_pkey, archived_job_pkey
 select
     id, (select name from pgbroker.job_type where job_type.id = job_type_id), version, arguments::text, headers::text,
@@ -195,8 +177,6 @@ where arguments is not null;
 -- purpose: find the jobs that were cancelled or have expired, and so don't hold a key for the rest of its period
 -- params:  ids bigint[]
 -- returns: id
--- moves:
--- locks:   none
 -- index:   job_pkey, archived_job_pkey
 select id from pgbroker.job
 where id = any (%(ids)s::bigint[]) and state <> {{ job.running }} and expires_at <= pgbroker.clock()
@@ -209,7 +189,6 @@ where id = any (%(ids)s::bigint[]) and state in ({{ job.cancelled }}, {{ job.exp
 -- purpose: lock the waiting jobs that a duplicate may change, so that they neither start nor expire before the caller commits
 -- params:  ids bigint[], replaced bigint[] (those of ids that may get new arguments)
 -- returns: id
--- moves:
 -- locks:   the jobs' rows in ID order, waiting for claims and other actions
 -- index:   job_pkey
 select id
@@ -225,8 +204,6 @@ for no key update;
 -- purpose: read the status and the options of unfinished jobs that hold keys
 -- params:  ids bigint[]
 -- returns: id, then the fields of KeyHolder except its MergeOptions, then the fields of MergeOptions
--- moves:
--- locks:   none
 -- index:   job_pkey, job_payload_pkey, job_sequence
 -- Only the next 1,000 jobs of a sequence are searched. A job with that many after it counts as is_followed.
 select
@@ -260,8 +237,6 @@ where id = any (%(ids)s::bigint[]);
 -- purpose: move the expiry and the deadline of waiting jobs, if the given ones are later
 -- params:  ids bigint[] (sorted, unique), and by the same position: expiries float8[] and deadlines float8[] (seconds from
 --          now, or null for never)
--- returns: nothing
--- moves:
 -- locks:   the jobs' rows, which the caller has locked
 -- index:   job_pkey
 update pgbroker.job as job
@@ -280,8 +255,6 @@ where id = any (%(ids)s::bigint[]) and state <> {{ job.running }};
 -- name: mark_merged_occurrences
 -- purpose: record that the waiting jobs of schedules stand in for a duplicate
 -- params:  ids bigint[]
--- returns: nothing
--- moves:
 -- locks:   the jobs' rows in ID order, so that no acknowledge waits for a payload; then their payloads
 -- index:   job_pkey, job_payload_pkey
 update pgbroker.job_payload
@@ -298,7 +271,6 @@ where job_id = any (array(
 -- purpose: give jobs that have not started the arguments and the options of a newer enqueue
 -- params:  ids bigint[] (sorted, unique), and by the same position: specs text[] (JSON of a pgbroker.job_spec), arguments text[]
 --          (JSON), headers text[] (JSON or null), waits float8[] and max_waits float8[] (null unless debounced)
--- returns: nothing
 -- moves:   pending | parked -> scheduled
 -- locks:   the jobs' rows, which the caller has locked, and their payloads
 -- index:   job_pkey, job_payload_pkey
@@ -359,8 +331,6 @@ where id = any (%(ids)s::bigint[]) and state <> {{ job.running }};
 -- name: release_job_key
 -- purpose: remove a key from a job, if the job still has it
 -- params:  key text, job_id bigint
--- returns: nothing
--- moves:
 -- locks:   the key's row
 -- index:   job_key_pkey
 delete from pgbroker.job_key

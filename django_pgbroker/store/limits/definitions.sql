@@ -19,29 +19,19 @@ from jsonb_to_recordset(%(limits)s::jsonb) as given (
 
 -- name: has_limits
 -- purpose: find out whether a project that declares no limits has anything to remove or rename
--- params:
 -- returns: whether any limit or fair queue is stored
--- moves:
--- locks:   none
--- index:
 select exists (select from pgbroker.job_limit) or exists (select from pgbroker.queue where is_fair);
 
 
 -- name: lock_limits
 -- purpose: let one transaction at a time change the definitions of limits
--- params:
--- returns: nothing
--- moves:
 -- locks:   one advisory lock, until the end of the transaction; claims never take it
--- index:
 select pg_advisory_xact_lock(hashtextextended('pgbroker.limits', 0));
 
 
 -- name: attach_limits
 -- purpose: apply stored limits to their job types
 -- params:  limits jsonb
--- returns: nothing
--- moves:
 -- locks:   the rows of limit_job_type that exist already
 -- index:   job_limit_name_key, limit_job_type_key
 insert into pgbroker.limit_job_type (
@@ -63,9 +53,6 @@ set (key_pattern, key_arguments, defaults, cost, cost_argument, is_per_tenant) =
 
 -- name: count_running_jobs
 -- purpose: count the jobs that started before a concurrency limit applied to them against that limit
--- params:
--- returns: nothing
--- moves:
 -- locks:   the rows of limit_key that lack a job, by id
 -- index:   job_running
 insert into pgbroker.limit_key (id, limit_id, tenant_id, key, job_ids)
@@ -85,8 +72,6 @@ set job_ids = array(select distinct unnest(limit_key.job_ids || excluded.job_ids
 -- name: declare_limits
 -- purpose: store the declared values of limits; an operator's values stay in effect
 -- params:  limits jsonb, owner text
--- returns: nothing
--- moves:
 -- locks:   the rows of job_limit that change
 -- index:   job_limit_name_key
 insert into pgbroker.job_limit as stored (
@@ -114,10 +99,8 @@ where (stored.declared_by, stored.declared_maximum, stored.declared_per_seconds,
 -- name: undeclare_limits
 -- purpose: remove the limits that the code no longer declares
 -- params:  limits jsonb (all that it declares), owner text, job_types text[] (all that it knows)
--- returns: nothing
 -- moves:   parked -> pending
 -- locks:   the rows that change, skipping locked jobs
--- index:
 -- A process only changes the job types that it knows. An operator's limit on a whole job type, queue or tenant stays.
 with given as materialized (
     {{ given_limits }}
@@ -174,8 +157,6 @@ delete from pgbroker.job_limit where id in (select id from undeclared where not 
 -- name: rename_limit
 -- purpose: rename a limit, which keeps its override and the usage of its keys
 -- params:  id bigint, name text, replaced bigint[] (limits to delete; one of them may have that name)
--- returns: nothing
--- moves:
 -- locks:   the rows that change
 -- index:   job_limit_pkey
 -- The update reads "removed", so that the name is free before it is taken.
@@ -192,11 +173,7 @@ where id = %(id)s::bigint and (select count(*) from removed) >= 0;
 
 -- name: find_job_type_limits
 -- purpose: read the limits on job types
--- params:
 -- returns: id, name, kind, overridden_at, the names of its job types
--- moves:
--- locks:   none
--- index:
 select job_limit.id, job_limit.name, kind, overridden_at, array_agg(job_type.name)
 from pgbroker.job_limit
 join pgbroker.limit_job_type on limit_id = job_limit.id
@@ -208,7 +185,6 @@ group by job_limit.id;
 -- purpose: put an operator's values into effect, and create the limit if it does not exist
 -- params:  limits jsonb (one, with a row for each alias), actor text
 -- returns: id, and whether the limit is new
--- moves:
 -- locks:   the limit's row
 -- index:   job_limit_name_key
 insert into pgbroker.job_limit (name, kind, scope, target_id, maximum, per_seconds, burst, overridden_at, overridden_by)
@@ -228,8 +204,6 @@ returning id, xmax = 0;
 -- name: reset_limit
 -- purpose: return a limit to its declared values, or remove it if only an operator has set it
 -- params:  id bigint
--- returns: nothing
--- moves:
 -- locks:   the limit's row
 -- index:   job_limit_pkey
 with removed as (
@@ -262,8 +236,6 @@ where %(rules)s::jsonb -> name <> coalesce(enqueue_rules, 'null')
 -- purpose: check whether the stored quotas, rules or defaults differ from the declared ones
 -- params:  owner text, quotas jsonb, rules jsonb, defaults jsonb
 -- returns: one boolean
--- moves:
--- locks:   none
 -- index:   enqueue_quota_pkey
 with stored as (
     select owner, kind, name, maximum, per_seconds, is_large from pgbroker.enqueue_quota where owner = %(owner)s::text
@@ -279,8 +251,6 @@ select exists (table stored except table declared) or exists (table declared exc
 -- name: delete_enqueue_quotas
 -- purpose: delete the quotas of a project
 -- params:  owner text
--- returns: nothing
--- moves:
 -- locks:   the deleted rows, which producers only read
 -- index:   enqueue_quota_pkey
 delete from pgbroker.enqueue_quota where owner = %(owner)s::text;
@@ -289,10 +259,7 @@ delete from pgbroker.enqueue_quota where owner = %(owner)s::text;
 -- name: insert_enqueue_quotas
 -- purpose: store the quotas of a project
 -- params:  owner text, quotas jsonb
--- returns: nothing
--- moves:
 -- locks:   only the new rows
--- index:
 insert into pgbroker.enqueue_quota (owner, kind, name, maximum, per_seconds, is_large)
 {{ declared_quotas }};
 
@@ -300,8 +267,6 @@ insert into pgbroker.enqueue_quota (owner, kind, name, maximum, per_seconds, is_
 -- name: set_enqueue_rules
 -- purpose: store the rules and defaults of job types
 -- params:  rules jsonb, defaults jsonb
--- returns: nothing
--- moves:
 -- locks:   the changed rows of job_type, in ID order
 -- index:   job_type_pkey
 update pgbroker.job_type

@@ -5,7 +5,6 @@
 -- purpose: store which of the declared queues are fair
 -- params:  queues text[] (all declared ones), fair text[]
 -- returns: the id of each queue that has become fair
--- moves:
 -- locks:   the rows of the queues that change
 -- index:   queue_name_key
 with changed as (
@@ -21,7 +20,6 @@ select id from changed where is_fair;
 -- purpose: add the jobs that a queue had before it became fair to the index of fair claims, one range of IDs at a time
 -- params:  queue_ids bigint[], after bigint, batch bigint
 -- returns: the last id of the range; null at the end
--- moves:
 -- locks:   job rows, skipping locked rows
 -- index:   job_pkey
 with seen as materialized (
@@ -46,7 +44,6 @@ select max(id) from seen;
 -- purpose: index the jobs at the head of each fair queue that were enqueued while it was becoming fair
 -- params:  batch bigint (pending jobs scanned per queue)
 -- returns: queue name, count
--- moves:
 -- locks:   job rows, skipping locked rows
 -- index:   job_claim
 with missed as materialized (

@@ -37,8 +37,6 @@ union all
 -- purpose: find when a number of jobs will no longer count towards a tenant's enqueue rate
 -- params:  name text, most bigint (the number of jobs)
 -- returns: the seconds from now; 0 if fewer jobs count
--- moves:
--- locks:   none
 -- index:   enqueue_count_tenant, tenant_name_key
 select coalesce(extract(epoch from min(expires_at) - pgbroker.clock())::float8, 0)
 from (
@@ -53,8 +51,6 @@ where freed >= %(most)s::bigint;
 -- name: record_enqueues
 -- purpose: count new jobs towards a tenant's enqueue rate
 -- params:  name text, jobs int, period float8
--- returns: nothing
--- moves:
 -- locks:   only the new row
 -- index:   tenant_name_key
 insert into pgbroker.enqueue_count (tenant_id, expires_at, jobs)
@@ -66,8 +62,6 @@ where name = %(name)s::text;
 -- name: prune_enqueue_counts
 -- purpose: delete the rows that no longer count towards an enqueue rate
 -- params:  batch bigint
--- returns: nothing
--- moves:
 -- locks:   the deleted rows, which nothing else locks
 -- index:   enqueue_count_tenant, enqueue_count_pkey
 delete from pgbroker.enqueue_count
@@ -89,8 +83,6 @@ where id = any (array(
 -- purpose: count the waiting jobs of a queue, up to a bound
 -- params:  name text, most bigint
 -- returns: the count
--- moves:
--- locks:   none
 -- index:   job_claim, job_due, job_blocked, job_parked, queue_name_key
 -- The caller's connection allows sequential scans. Each ORDER BY selects the partial index of its state instead.
 with queue as materialized (
@@ -125,8 +117,6 @@ from (
 -- purpose: count the jobs that a tenant has enqueued within the period of its enqueue rate
 -- params:  name text, most bigint (rows)
 -- returns: the count
--- moves:
--- locks:   none
 -- index:   enqueue_count_tenant, tenant_name_key
 select coalesce(sum(jobs), 0)
 from (
@@ -138,8 +128,6 @@ from (
 -- purpose: count_queue_depth, including the jobs that row-level security hides from the caller
 -- params:  name text, most bigint
 -- returns: the count
--- moves:
--- locks:   none
 -- index:   job_claim, job_due, job_blocked, job_parked, queue_name_key
 select pgbroker.count_queue_depth(%(name)s::text, %(most)s::bigint);
 
@@ -148,8 +136,6 @@ select pgbroker.count_queue_depth(%(name)s::text, %(most)s::bigint);
 -- purpose: add up the size of the arguments of a tenant's waiting jobs, as JSON text
 -- params:  name text, most bigint (jobs)
 -- returns: the bytes
--- moves:
--- locks:   none
 -- index:   job_tenant, job_payload_pkey, tenant_name_key
 select coalesce(sum((select octet_length(arguments::text) from pgbroker.job_payload where job_id = waiting.id)), 0)
 from (
@@ -161,8 +147,6 @@ from (
 -- purpose: count the waiting jobs of a tenant, up to a bound
 -- params:  name text, most bigint
 -- returns: the count
--- moves:
--- locks:   none
 -- index:   job_tenant, tenant_name_key
 select count(*)
 from (

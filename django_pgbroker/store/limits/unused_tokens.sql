@@ -4,8 +4,6 @@
 -- name: list_unused_tokens
 -- purpose: pass on the rate limit tokens of jobs that are about to be released, for lock_freed_keys and return_tokens
 -- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[] (fencing tokens)
--- returns: nothing
--- moves:
 -- locks:   none; lock_outcomes holds the jobs
 -- index:   job_running
 -- Without these claims, the bucket might have overflowed since. So its refill is deducted, and it never has more tokens
@@ -32,9 +30,6 @@ where tokens > 0;
 
 -- name: return_tokens
 -- purpose: put the tokens from list_unused_tokens back into their buckets
--- params:
--- returns: nothing
--- moves:
 -- locks:   nothing new; lock_freed_keys holds the keys
 -- index:   limit_key_pkey
 update pgbroker.limit_key

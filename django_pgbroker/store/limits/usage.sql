@@ -5,8 +5,6 @@
 -- purpose: read the limits that have one name
 -- params:  name text
 -- returns: id, scope, target_id, whether an operator has set it, kind, maximum, per_seconds, burst
--- moves:
--- locks:   none
 -- index:   job_limit_name_key
 select id, scope, target_id, overridden_at is not null, kind, maximum, per_seconds, burst
 from pgbroker.job_limit
@@ -18,9 +16,6 @@ order by kind;
 -- purpose: list the names that a limit can be set on, to suggest one
 -- params:  most int (of each kind)
 -- returns: name
--- moves:
--- locks:   none
--- index:
 (select name from pgbroker.job_limit limit %(most)s::int)
 union (select name from pgbroker.job_type limit %(most)s::int)
 union (select 'queue:' || name from pgbroker.queue limit %(most)s::int)
@@ -31,8 +26,6 @@ union (select 'tenant:' || name from pgbroker.tenant limit %(most)s::int);
 -- purpose: read the busiest keys of each limit: those with the most parked jobs, then those with the most running jobs
 -- params:  ids bigint[], shown int (keys for each limit), most_keys int, most_parked int
 -- returns: limit_id, its keys, its parked jobs, whether those are all; key, tenant, running, room, parked
--- moves:
--- locks:   none
 -- index:   limit_key_limit, job_parked
 -- The more keys a limit has, the fewer parked jobs are counted on each to rank them. The shown keys are counted again.
 select
@@ -73,8 +66,6 @@ cross join lateral (
 -- params:  id bigint, most_parked int
 -- returns: whether the job is parked on the key, limit_id, key, tenant, running, room, the tokens that the job needs,
 --          tokens per second, the parked jobs ahead of it, and for a sequence the job that it waits for
--- moves:
--- locks:   none
 -- index:   job_pkey, job_parked, job_sequence
 -- The usage is null if no worker has needed the key yet.
 select

@@ -3,11 +3,8 @@
 
 -- name: inspect_data_access
 -- purpose: find whether this connection can erase data, and whether policies may hide rows from it
--- params:
 -- returns: the role, the owner of the audit log, whether the role has its privileges, whether row-level security applies,
 --          whether the policies are those of pgbroker_dbroles
--- moves:
--- locks:   none
 -- index:   system catalog indexes
 select
     current_user::text, relowner::regrole::text, pg_has_role(relowner, 'usage'),
@@ -23,8 +20,6 @@ where oid = 'pgbroker.audit_entry'::regclass;
 -- returns: the end of the range (null: it is the last), and as JSON each job's id, tenant_id, whether its type is
 --          internal, and its arguments if it is internal or they have one of the keys. Large arguments are true instead,
 --          because a range of Celery's messages can exceed the size of one value.
--- moves:
--- locks:   none
 -- index:   job_pkey, job_payload_pkey, archived_job_pkey
 with edge as materialized (
     select least(
@@ -79,8 +74,6 @@ where is_internal or %(keys)s::text[] is null or arguments ?| %(keys)s::text[];
 -- purpose: read the arguments of live and archived jobs
 -- params:  ids bigint[]
 -- returns: the arguments as JSON
--- moves:
--- locks:   none
 -- index:   job_pkey, job_payload_pkey, archived_job_pkey
 select arguments::text from ({{ stored_jobs(%(ids)s::bigint[]) }}) as stored;
 
@@ -89,8 +82,6 @@ select arguments::text from ({{ stored_jobs(%(ids)s::bigint[]) }}) as stored;
 -- purpose: find the tenant, type, run group and payload file of live and archived jobs
 -- params:  ids bigint[]
 -- returns: id, tenant_id, job type (name), run_group_id, file name
--- moves:
--- locks:   none
 -- index:   job_pkey, job_payload_pkey, archived_job_pkey
 select
     id, tenant_id, (select name from pgbroker.job_type where job_type.id = job_type_id), run_group_id,
@@ -102,8 +93,6 @@ from ({{ stored_jobs(%(ids)s::bigint[]) }}) as stored;
 -- purpose: find the error groups and limit keys that may contain text from these jobs
 -- params:  ids bigint[]
 -- returns: table, key, tenant_id of the job
--- moves:
--- locks:   none
 -- index:   job_pkey, job_payload_pkey, archived_job_pkey, execution_pkey, limit_job_type_key, limit_key_pkey
 with stored as materialized (
     {{ stored_jobs(%(ids)s::bigint[]) }}
@@ -131,7 +120,4 @@ select 'error_group', fingerprint, tenant_id from pgbroker.execution where job_i
 -- purpose: find which transactions have committed or rolled back
 -- params:  ids bigint[]
 -- returns: id
--- moves:
--- locks:   none
--- index:
 select id from unnest(%(ids)s::bigint[]) as id where pg_visible_in_snapshot(id::text::xid8, pg_current_snapshot());

@@ -3,9 +3,4 @@
 
 -- name: prefer_indexes
 -- purpose: plan the rest of a transaction on Django's connection without table scans
--- params:
--- returns: nothing
--- moves:
--- locks:   none
--- index:
 select set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true);

@@ -4,8 +4,6 @@
 -- name: scrub_error_groups
 -- purpose: remove the sample and the operators' text from error groups. The next failure provides a new sample.
 -- params:  ids bigint[] (fingerprints)
--- returns: nothing
--- moves:
 -- locks:   the groups
 -- index:   error_group_pkey
 update pgbroker.error_group
@@ -17,8 +15,6 @@ where fingerprint = any (%(ids)s::bigint[]) and num_nonnulls(message, traceback,
 -- name: scrub_limit_keys
 -- purpose: remove the text of limit keys. Claims find a key by its ID, so the limit still applies to other jobs.
 -- params:  ids bigint[]
--- returns: nothing
--- moves:
 -- locks:   rows of limit_key by id
 -- index:   limit_key_pkey
 update pgbroker.limit_key
@@ -31,8 +27,6 @@ where id = any (array(
 -- name: scrub_run_groups
 -- purpose: remove the name, creator and reason of run groups
 -- params:  ids bigint[]
--- returns: nothing
--- moves:
 -- locks:   the groups
 -- index:   run_group_pkey
 update pgbroker.run_group
@@ -44,7 +38,6 @@ where id = any (%(ids)s::bigint[]) and name <> '[erased] ' || id;
 -- purpose: lock live jobs for a cancel without waiting
 -- params:  ids bigint[]
 -- returns: id, state, queue, tenant, job_type (names), priority
--- moves:
 -- locks:   job rows, skipping locked rows. The lock on a running job doesn't conflict with its open step.
 -- index:   job_pkey
 with held as materialized (
@@ -60,7 +53,6 @@ select * from held where state = {{ job.running }} or id = any (array(select id 
 -- purpose: lock finished jobs without waiting
 -- params:  ids bigint[]
 -- returns: id, state, queue, tenant, job_type (names), priority
--- moves:
 -- locks:   archived rows, skipping locked rows
 -- index:   archived_job_pkey
 select {{ matched_columns }}
@@ -73,8 +65,6 @@ for update skip locked;
 -- name: scrub_group_dependents
 -- purpose: remove the copies of run groups' names and reasons from the jobs that waited for them
 -- params:  ids bigint[]
--- returns: nothing
--- moves:
 -- locks:   the failed edges and their cancelled jobs
 -- index:   job_dependency_group, archived_job_pkey
 with edge as (
@@ -91,8 +81,6 @@ where id = any (array(select job_id from edge)) and state = {{ job.cancelled }};
 -- name: scrub_audit_entries
 -- purpose: replace audit entries with their scrubbed versions. Only the table's owner can do this.
 -- params:  ids bigint[], entries text (a JSON object of rows by ID)
--- returns: nothing
--- moves:
 -- locks:   the entries
 -- index:   audit_entry_pkey
 update pgbroker.audit_entry
@@ -107,7 +95,6 @@ where id = any (%(ids)s::bigint[]);
 -- purpose: delete a tenant's shares of error groups and subtract them from the totals
 -- params:  ids bigint[]
 -- returns: fingerprint, once for each deleted row
--- moves:
 -- locks:   the members and their groups
 -- index:   error_group_member_pkey, error_group_pkey
 with deleted as materialized (

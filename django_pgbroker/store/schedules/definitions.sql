@@ -5,8 +5,6 @@
 -- purpose: find schedules by id or by name
 -- params:  id bigint, name text (one of the two is null), tenant text (or null)
 -- returns: id, tenant_id, tenant, name, definition as text, is_enabled, owner, removed_at, counts_from, next_run_at, now
--- moves:
--- locks:   none
 -- index:   schedule_pkey, schedule_name_key, tenant_pkey, tenant_name_key
 select
     schedule.id, schedule.tenant_id, tenant.name, schedule.name, schedule.definition::text, schedule.is_enabled,
@@ -24,7 +22,6 @@ limit 20;
 -- purpose: lock and read one schedule
 -- params:  id bigint
 -- returns: id, tenant_id, tenant, name, definition as text, is_enabled, owner, removed_at, counts_from, next_run_at, now
--- moves:
 -- locks:   the schedule, for no key update, waiting if it is locked
 -- index:   schedule_pkey
 select
@@ -41,7 +38,6 @@ for no key update of schedule;
 -- params:  tenant, name text; definition jsonb; is_enabled boolean; owner, created_by text (or null); counts_from,
 --          next_run_at timestamptz
 -- returns: id, tenant_id; no row when the tenant does not exist
--- moves:
 -- locks:   the new row; waits for a transaction that is inserting the same name
 -- index:   tenant_name_key
 insert into pgbroker.schedule (
@@ -60,8 +56,6 @@ returning id, tenant_id;
 -- name: change_schedule
 -- purpose: replace a schedule's definition and its next run time
 -- params:  id bigint; definition jsonb; counts_from, next_run_at timestamptz
--- returns: nothing
--- moves:
 -- locks:   the schedule, which the caller has locked
 -- index:   schedule_pkey
 update pgbroker.schedule
@@ -79,8 +73,6 @@ where id = %(id)s::bigint;
 -- name: enable_schedule
 -- purpose: enable a schedule, counting occurrences from the given time
 -- params:  id bigint; counts_from, next_run_at timestamptz
--- returns: nothing
--- moves:
 -- locks:   the schedule, which the caller has locked
 -- index:   schedule_pkey
 update pgbroker.schedule
@@ -101,8 +93,6 @@ where id = %(id)s::bigint;
 -- name: disable_schedule
 -- purpose: disable a schedule
 -- params:  id bigint; disabled_by, reason text (or null)
--- returns: nothing
--- moves:
 -- locks:   the schedule, which the caller has locked
 -- index:   schedule_pkey
 update pgbroker.schedule
@@ -117,8 +107,6 @@ where id = %(id)s::bigint;
 -- name: delete_schedule
 -- purpose: delete a schedule; maintenance deletes its occurrences later
 -- params:  id bigint
--- returns: nothing
--- moves:
 -- locks:   the schedule, which the caller has locked
 -- index:   schedule_pkey
 delete from pgbroker.schedule
@@ -129,8 +117,6 @@ where id = %(id)s::bigint;
 -- purpose: find which of these times already have a created occurrence
 -- params:  schedule_id bigint, instants timestamptz[] (unique)
 -- returns: scheduled_for
--- moves:
--- locks:   none
 -- index:   schedule_run_occurrence_key
 select scheduled_for
 from unnest(%(instants)s::timestamptz[]) as instant
@@ -146,10 +132,7 @@ order by scheduled_for;
 -- name: lock_schedule_owner
 -- purpose: let one transaction at a time sync the schedules of a code base
 -- params:  owner text
--- returns: nothing
--- moves:
 -- locks:   an advisory lock of the owner, until the end of the transaction
--- index:
 select pg_advisory_xact_lock(hashtextextended('django_pgbroker schedules of ' || %(owner)s::text, 0));
 
 
@@ -157,7 +140,6 @@ select pg_advisory_xact_lock(hashtextextended('django_pgbroker schedules of ' ||
 -- purpose: lock the schedules that a code base owns, and those with a name that it declares
 -- params:  owner text; by position: tenants text[], names text[]
 -- returns: id, tenant_id, tenant, name, definition as text, is_enabled, owner, removed_at, counts_from, next_run_at, now
--- moves:
 -- locks:   the schedules, for no key update, waiting for locked rows
 -- index:   schedule_pkey
 select
@@ -179,7 +161,6 @@ for no key update of schedule;
 -- params:  owner text; by position: tenants text[], names text[]
 -- returns: id, tenant_id, tenant, name, definition as text, is_enabled, owner, removed_at, counts_from, next_run_at,
 --          now; the columns from definition on are null if another transaction has locked the schedule
--- moves:
 -- locks:   the schedules, for no key update, skipping locked rows
 -- index:   schedule_pkey
 select schedule.id, schedule.tenant_id, tenant.name, schedule.name, free.*
@@ -204,8 +185,6 @@ order by schedule.id;
 -- name: remove_schedule
 -- purpose: mark a schedule as removed, because its code base no longer declares it
 -- params:  id bigint
--- returns: nothing
--- moves:
 -- locks:   the schedule, which the caller has locked
 -- index:   schedule_pkey
 update pgbroker.schedule
@@ -216,8 +195,6 @@ where id = %(id)s::bigint;
 -- name: restore_schedule
 -- purpose: restore a removed schedule that is declared again, counting occurrences from the given time
 -- params:  id bigint; definition jsonb; counts_from, next_run_at timestamptz
--- returns: nothing
--- moves:
 -- locks:   the schedule, which the caller has locked
 -- index:   schedule_pkey
 update pgbroker.schedule
@@ -236,8 +213,6 @@ where id = %(id)s::bigint;
 -- name: rename_schedule
 -- purpose: rename a schedule after its job type
 -- params:  id bigint, name text
--- returns: nothing
--- moves:
 -- locks:   the schedule, which the caller has locked
 -- index:   schedule_pkey
 update pgbroker.schedule

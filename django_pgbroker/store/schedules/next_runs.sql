@@ -6,8 +6,6 @@
 -- purpose: read the next schedules, by ID, whose run times depend on time zone rules
 -- params:  after bigint (the last id that was read), batch int
 -- returns: id, definition as text, counts_from, next_run_at
--- moves:
--- locks:   none
 -- index:   schedule_pkey
 select id, definition::text, counts_from, next_run_at
 from pgbroker.schedule
@@ -19,11 +17,8 @@ limit %(batch)s::int;
 
 -- name: rewind_schedules
 -- purpose: reset the schedules whose counts_from or failed_at is in the future, after the database's clock went back
--- params:
 -- returns: name and previous counts_from of each updated schedule
--- moves:
 -- locks:   the schedules, skipping locked rows
--- index:
 -- This reads every schedule, but only runs when a scheduler starts or sees the clock go back.
 with ahead as materialized (
     select id, counts_from
@@ -49,7 +44,6 @@ returning schedule.name, ahead.counts_from;
 -- params:  by position: ids bigint[], counts_from timestamptz[], former timestamptz[] (the next_run_at that was read),
 --          next_run_at timestamptz[]
 -- returns: name, former next_run_at, next_run_at of each updated schedule
--- moves:
 -- locks:   the schedules
 -- index:   schedule_pkey
 update pgbroker.schedule

@@ -5,8 +5,6 @@
 -- purpose: check whether a schedule is due; this is the only query of an idle scheduler
 -- params:  since timestamptz (only check schedules that wake after it; null: all)
 -- returns: is_due, now
--- moves:
--- locks:   none
 -- index:   schedule_due
 select
     exists (
@@ -30,7 +28,6 @@ where is_enabled and removed_at is null and wake_at <= pgbroker.clock()
 -- purpose: check whether a schedule that was due at the cutoff is still due, and whether one of those is unlocked
 -- params:  cutoff timestamptz
 -- returns: has_any, has_unlocked
--- moves:
 -- locks:   one schedule, for no key update, skipping locked rows
 -- index:   schedule_due
 select
@@ -44,7 +41,6 @@ select
 -- params:  batch int (of each kind)
 -- returns: is_tied, id, tenant, name, definition as text, counts_from, now, asks_for_live_run (whether the caller must
 --          check for an unfinished occurrence, with another statement after the lock)
--- moves:
 -- locks:   the schedules, for no key update, skipping locked rows
 -- index:   schedule_due
 select kind.is_tied, due.*
@@ -75,7 +71,6 @@ cross join lateral (
 -- purpose: like find_due_schedules, for the given schedules
 -- params:  ids bigint[]
 -- returns: id, tenant, name, definition as text, counts_from, now, asks_for_live_run
--- moves:
 -- locks:   the schedules, for no key update, skipping locked rows
 -- index:   schedule_pkey
 select due.*
@@ -101,7 +96,6 @@ cross join lateral (
 -- purpose: find the schedules that have an unfinished job or run group from an earlier occurrence, ignoring backfills
 -- params:  ids bigint[]
 -- returns: id
--- moves:
 -- locks:   none; the caller has locked the schedules
 -- index:   schedule_run_made, job_pkey, run_group_pkey
 -- This checks the latest 20 occurrences up to now, and 20 with future times, which were created while the clock was
@@ -145,7 +139,6 @@ where exists (
 --          oldest 20. They are marked as live, so that they are found again however many occurrences follow.
 -- params:  schedule_id bigint
 -- returns: job_id, run_group_id; one of them is null
--- moves:
 -- locks:   the occurrences whose mark changes; the caller has locked the schedule
 -- index:   schedule_run_made, schedule_run_live, schedule_run_pkey, job_pkey, run_group_pkey
 -- This checks the latest 20 occurrences up to now, 20 with future times, which were created while the clock was ahead,
@@ -208,8 +201,6 @@ order by live.id desc;
 -- name: lock_run_jobs
 -- purpose: lock the jobs of earlier occurrences, so that no duplicate is merged into them before they are cancelled
 -- params:  ids bigint[]
--- returns: nothing
--- moves:
 -- locks:   the jobs' rows in ID order, waiting for a transaction that is merging a duplicate
 -- index:   job_pkey
 select from pgbroker.job where id = any (%(ids)s::bigint[]) order by id for no key update;
@@ -219,7 +210,6 @@ select from pgbroker.job where id = any (%(ids)s::bigint[]) order by id for no k
 -- purpose: find the jobs of occurrences that a duplicate was merged into
 -- params:  ids bigint[]
 -- returns: job_id
--- moves:
 -- locks:   none; the caller has locked the jobs
 -- index:   job_payload_pkey
 select job_id
@@ -233,7 +223,6 @@ where job_id = any (%(ids)s::bigint[]) and headers -> 'pgbroker.schedule' -> 'is
 -- params:  by position: schedule_ids bigint[], scheduled_for timestamptz[], states smallint[], causes smallint[],
 --          details text[] (JSON, or null)
 -- returns: schedule_id, scheduled_for; no row for an occurrence that already exists
--- moves:
 -- locks:   the new rows; waits for a transaction that is inserting the same occurrence
 -- index:   schedule_run_occurrence_key
 insert into pgbroker.schedule_run as run (schedule_id, scheduled_for, state, cause, details)
@@ -253,8 +242,6 @@ returning schedule_id, scheduled_for;
 -- purpose: record the job or run group of occurrences, in the transaction that stored them
 -- params:  by position: schedule_ids bigint[], scheduled_for timestamptz[], job_ids bigint[], group_ids bigint[] (one of
 --          the last two is null; if both are, the occurrence is skipped)
--- returns: nothing
--- moves:
 -- locks:   the occurrences, which the caller has locked
 -- index:   schedule_run_occurrence_key
 -- The rows exist. ON CONFLICT reaches each one through the index, where a join could scan the table.
@@ -274,8 +261,6 @@ set state = excluded.state, job_id = excluded.job_id, run_group_id = excluded.ru
 -- purpose: advance schedules to their next occurrence, after this transaction has created the due ones
 -- params:  by position: ids bigint[], counts_from timestamptz[], next_run_at timestamptz[] (null: there are no more),
 --          last_run_at timestamptz[] (null: none was created), made int[], missed int[], skipped int[], conflicts int[]
--- returns: nothing
--- moves:
 -- locks:   the schedules, which the caller has locked
 -- index:   schedule_pkey
 update pgbroker.schedule
@@ -301,8 +286,6 @@ where schedule.id = item.id;
 -- name: count_extra_occurrences
 -- purpose: count occurrences that were created manually or by a backfill
 -- params:  id bigint, made int
--- returns: nothing
--- moves:
 -- locks:   the schedule, which the caller has locked
 -- index:   schedule_pkey
 update pgbroker.schedule
@@ -315,7 +298,6 @@ where id = %(id)s::bigint;
 --          300 s
 -- params:  by position: ids bigint[], reasons text[]
 -- returns: id, failures; no row for a schedule that is locked or no longer due
--- moves:
 -- locks:   the schedules, for no key update, skipping locked rows
 -- index:   schedule_pkey, schedule_due
 with held as materialized (
@@ -338,10 +320,7 @@ returning schedule.id, schedule.failures;
 
 -- name: find_failed_schedules
 -- purpose: list the active schedules whose next run could not be enqueued
--- params:
 -- returns: id, counts_from
--- moves:
--- locks:   none
 -- index:   schedule_failing
 select id, counts_from
 from pgbroker.schedule
@@ -352,8 +331,6 @@ order by id;
 -- name: wake_failed_schedules
 -- purpose: end the retry delay of these schedules, in the transaction that tries them
 -- params:  ids bigint[]
--- returns: nothing
--- moves:
 -- locks:   the schedules, for no key update, skipping locked rows
 -- index:   schedule_pkey
 update pgbroker.schedule
@@ -367,8 +344,6 @@ where id = any (array(
 -- purpose: find the latest occurrence of each schedule
 -- params:  ids bigint[]
 -- returns: id of the occurrence; no row for a schedule without one
--- moves:
--- locks:   none
 -- index:   schedule_run_occurrence_key
 select last.id
 from unnest(%(ids)s::bigint[]) as wanted (schedule_id)

@@ -6,8 +6,6 @@
 -- params:  tenant text; kinds smallint[] (2 a member of a run group, 3 a key, 4 a run group), names text[], groups
 --          text[] (a member's group name, or null for group_id), by position; group_id bigint (or null)
 -- returns: position from 1, kind, ID of a job or a group; no row for a target that doesn't exist
--- moves:
--- locks:
 -- index:   job_name_member, job_name_key, run_group_name_key
 with wanted as materialized (
     select position, kind, wanted.name, owner.id as tenant_id,
@@ -55,7 +53,6 @@ where kind = {{ target.group_name }};
 --          snapshot from after the wait
 -- params:  job_ids bigint[], group_ids bigint[] (the parents); group_id bigint (the job's run group, or null)
 -- returns: id, name and tenant of the job's run group; nulls if it is sealed, overdue or doesn't exist
--- moves:
 -- locks:   live rows of the jobs by id (key share), rows of the groups by id (share), the group's row (key share);
 --          waits for locked rows
 -- index:   job_pkey, run_group_pkey
@@ -94,8 +91,6 @@ left join own on true;
 -- params:  job_ids bigint[], group_ids bigint[], signals text[]; tenant text (for the signals)
 -- returns: kind (0 job, 1 run group, 5 signal), id (for a signal, its position from 1), state, tenant, name (for a job,
 --          its type), run_group_id; no row for a parent that doesn't exist or a signal that wasn't sent
--- moves:
--- locks:
 -- index:   job_pkey, archived_job_pkey, run_group_pkey, signal_name_key
 select {{ target.job }} as kind, wanted.id, found.state::int, tenant.name, job_type.name, found.run_group_id
 from unnest(%(job_ids)s::bigint[]) as wanted (id)
@@ -144,11 +139,8 @@ where owner.name = %(tenant)s;
 -- name: lock_dependencies_of_tenant
 -- purpose: let one transaction of a tenant at a time add dependencies that could close a cycle
 -- params:  tenant text; most int (tenant locks that a transaction may hold)
--- returns: nothing
--- moves:
 -- locks:   advisory locks of the transaction, waited for: the tenant's and a share of the lock of all tenants, or, beyond
 --          the limit, the lock of all tenants exclusively
--- index:
 with wanted as (
     select hashtextextended(concat_ws(' ', 'pgbroker.cycle', %(tenant)s::text), 0) as key
 ),
@@ -167,7 +159,6 @@ select
 --          target_group_ids bigint[]
 -- returns: job_id or run_group_id of one such target, whether it is the job itself or a group that contains it; or no
 --          row
--- moves:
 -- locks:   none; the caller has the tenant's lock
 -- index:   job_dependency_parent, job_dependency_group, job_pkey, archived_job_pkey, run_group_pkey
 -- An archived job with an unsatisfied edge counts too, because it can be restored, and its group with it.
@@ -226,8 +217,6 @@ limit 1;
 -- purpose: store the dependencies, names and run group memberships of jobs that this transaction has just inserted
 -- params:  edges jsonb, names jsonb (arrays of objects with the columns below); member_of bigint[] (the run group of each
 --          new member); failed_job_ids bigint[], failed_group_ids bigint[] (parents whose outcome is still to be applied)
--- returns: nothing
--- moves:
 -- locks:   the new rows; names are taken in sorted order, waiting for a transaction that is taking the same name
 -- index:   tenant_name_key
 with edge as (
@@ -267,8 +256,6 @@ select null, id from unnest(%(failed_group_ids)s::bigint[]) as id;
 -- params:  after bigint (an edge; 0 at first); batch int
 -- returns: id and job_id of the edge, tenant, run_group_id of its job (or null), job_id or run_group_id of its target;
 --          then one row with only the last edge ID scanned (or null)
--- moves:
--- locks:
 -- index:   job_dependency_wanted, job_name_member, job_name_key, run_group_name_key
 with looked_at as materialized (
     select id, job_id, tenant_id, wanted, wanted ->> 'key' as key, wanted ->> 'group' as group_name, wanted ->> 'name' as name
@@ -332,9 +319,7 @@ from looked_at;
 -- purpose: like lock_dependencies_of_tenant, without waiting
 -- params:  tenant text
 -- returns: whether the lock was free
--- moves:
 -- locks:   advisory locks of the transaction, never waited for
--- index:
 select pg_try_advisory_xact_lock(hashtextextended(concat_ws(' ', 'pgbroker.cycle', %(tenant)s::text), 0))
     and pg_try_advisory_xact_lock_shared(hashtextextended('pgbroker.cycle', 0));
 
@@ -344,7 +329,6 @@ select pg_try_advisory_xact_lock(hashtextextended(concat_ws(' ', 'pgbroker.cycle
 -- params:  job_ids bigint[], group_ids bigint[]
 -- returns: kind (0 job, 1 run group) and id of each locked parent; a live job without a row is locked by another
 --          transaction
--- moves:
 -- locks:   live rows of the jobs by id (key share), rows of the groups by id (share), skipping locked rows
 -- index:   job_pkey, run_group_pkey
 with held_job as materialized (
@@ -373,7 +357,6 @@ from held_group;
 -- params:  id bigint (of the edge); job_id, run_group_id bigint (one of them); has_ended boolean (add a dependency
 --          update)
 -- returns: whether the job already has another edge to that target; no row if the edge is locked or gone
--- moves:
 -- locks:   the edge, skipped if it is locked
 -- index:   job_dependency_parent, job_dependency_group
 with edge as materialized (
@@ -424,7 +407,6 @@ from edge;
 --          edge
 -- params:  id bigint (of the edge), reason text
 -- returns: id; no row if the edge is locked or gone
--- moves:
 -- locks:   the edge, skipped if it is locked
 -- index:   job_dependency_pkey
 with edge as materialized (

@@ -94,7 +94,6 @@ select null, array[job_id] from noted;
 -- purpose: lock the next dependency updates, oldest first
 -- params:  after bigint (the ID to start after), batch bigint
 -- returns: id, job_id, run_group_id, told_to
--- moves:
 -- locks:   the updates by id, skipping locked rows
 -- index:   parent_ending_pkey
 select id, job_id, run_group_id, told_to
@@ -109,7 +108,6 @@ for update skip locked;
 -- purpose: lock the dependency updates of the given jobs and run groups
 -- params:  job_ids bigint[], group_ids bigint[], batch bigint
 -- returns: id, job_id, run_group_id, told_to
--- moves:
 -- locks:   the updates by id, skipping locked rows
 -- index:   parent_ending_job, parent_ending_group
 select id, job_id, run_group_id, told_to
@@ -130,8 +128,6 @@ for update skip locked;
 -- purpose: find edges whose deadline has passed, the longest overdue first
 -- params:  batch bigint
 -- returns: id, child, on_failure, reason, signal, wanted, parent_job_id, parent_group_id
--- moves:
--- locks:
 -- index:   job_dependency_deadline
 -- An edge whose parent has a pending dependency update is left to that update, because the parent may have completed in
 -- time.
@@ -158,7 +154,6 @@ limit %(batch)s::bigint;
 -- purpose: mark the overdue edges of finished jobs as failed, so that they aren't found again; a redrive reopens them
 -- params:  ids bigint[], reason text
 -- returns: id
--- moves:
 -- locks:   the edges, which the caller has locked
 -- index:   job_dependency_pkey, job_pkey
 -- The caller has checked "not satisfied and failed_at is null". Here, it would let the planner scan the index of all
@@ -175,7 +170,6 @@ returning id;
 -- purpose: keep finished jobs from being redriven while their dependents are updated
 -- params:  ids bigint[]
 -- returns: id
--- moves:
 -- locks:   archived rows by id, shared, skipping those that are being redriven
 -- index:   archived_job_pkey
 select id
@@ -191,8 +185,6 @@ for key share skip locked;
 --          last dependent that was updated), opens boolean[] (include waiting edges), fails boolean[] (include failed
 --          edges); batch bigint
 -- returns: notice, id, child, callback, on_failure, satisfied, has_failed, is_late, reason
--- moves:
--- locks:
 -- index:   job_dependency_group
 -- The array and the two sort columns select the index. The planner would otherwise use another one if the table seems
 -- empty.
@@ -225,8 +217,6 @@ limit %(batch)s::bigint;
 --          last dependent that was updated), opens boolean[] (include waiting edges), fails boolean[] (include failed
 --          edges); batch bigint
 -- returns: notice, id, child, callback, on_failure, satisfied, has_failed, is_late, reason
--- moves:
--- locks:
 -- index:   job_dependency_parent
 -- The array and the two sort columns select the index. The planner would otherwise use another one if the table seems
 -- empty.
@@ -256,8 +246,6 @@ limit %(batch)s::bigint;
 -- name: finish_dependency_updates
 -- purpose: delete the finished dependency updates, and save the positions of the others
 -- params:  done bigint[], ids bigint[] (sorted, unique), and by the same position: told_to bigint[]
--- returns: nothing
--- moves:
 -- locks:   the updates, which the caller has locked
 -- index:   parent_ending_pkey
 with struck as (

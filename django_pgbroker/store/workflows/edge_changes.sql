@@ -6,8 +6,6 @@
 -- purpose: find which of these jobs are still blocked, after lock_blocked_jobs skipped them
 -- params:  ids bigint[]
 -- returns: id
--- moves:
--- locks:
 -- index:   job_pkey
 select id
 from pgbroker.job
@@ -18,8 +16,6 @@ where id = any (%(ids)s::bigint[]) and {{ is_blocked }};
 -- purpose: find which of these jobs are still cancelled, after lock_cancelled_jobs skipped them
 -- params:  ids bigint[]
 -- returns: id
--- moves:
--- locks:
 -- index:   archived_job_pkey
 select id
 from pgbroker.archived_job
@@ -30,7 +26,6 @@ where id = any (%(ids)s::bigint[]) and state = {{ job.cancelled }};
 -- purpose: lock jobs that were cancelled by a failed dependency, to restore them
 -- params:  ids bigint[]
 -- returns: id
--- moves:
 -- locks:   archived rows by id, skipping those locked by an action or another dependency update
 -- index:   archived_job_pkey
 select id
@@ -44,7 +39,6 @@ for update skip locked;
 -- purpose: like lock_parent_jobs, without waiting
 -- params:  ids bigint[]
 -- returns: id
--- moves:
 -- locks:   job rows by id, shared, skipping locked rows
 -- index:   job_pkey
 select id
@@ -57,8 +51,6 @@ for key share skip locked;
 -- name: mark_edges
 -- purpose: set whether edges are satisfied and whether they have failed
 -- params:  ids bigint[] (sorted, unique), and by the same position: satisfied boolean[], failed boolean[], reasons text[]
--- returns: nothing
--- moves:
 -- locks:   the edges, which the caller has locked
 -- index:   job_dependency_pkey
 update pgbroker.job_dependency
@@ -121,8 +113,6 @@ select id, run_group_id from target;
 -- purpose: add dependency updates for the finished or missing parents of blocked jobs
 -- params:  ids bigint[] (blocked jobs), again boolean (add one even if the parent already has one)
 -- returns: the number of updates added
--- moves:
--- locks:
 -- index:   job_dependency_child
 -- "offset 0" makes the planner look up each row instead of scanning a whole table.
 with edge as materialized (
@@ -169,8 +159,6 @@ select count(*) from told;
 -- purpose: find which of these groups exist, to distinguish locked groups from deleted ones
 -- params:  ids bigint[]
 -- returns: id
--- moves:
--- locks:
 -- index:   run_group_pkey
 select id
 from pgbroker.run_group
@@ -182,8 +170,6 @@ where id = any (%(ids)s::bigint[]);
 -- params:  ids bigint[]
 -- returns: job_id, parent_job_id, parent_group_id, callback, parent_state, parent_type (name), group_name, group_state
 --          (a state is null if the parent doesn't exist)
--- moves:
--- locks:
 -- index:   job_dependency_child
 select
     edge.job_id, edge.depends_on_job_id, edge.depends_on_group_id, edge.callback, parent.state, parent.job_type,
@@ -211,8 +197,6 @@ where edge.job_id = any (%(ids)s::bigint[])
 -- purpose: read the states of live or finished parent jobs
 -- params:  ids bigint[]
 -- returns: id, state (null: it doesn't exist), culprit_id (of a finished job), job_type (name)
--- moves:
--- locks:
 -- index:   job_pkey, archived_job_pkey
 -- One statement, so that a job that moves between the tables is seen in exactly one of them.
 select
@@ -239,7 +223,6 @@ left join lateral (
 -- purpose: lock blocked jobs before their edges are updated
 -- params:  ids bigint[]
 -- returns: id
--- moves:
 -- locks:   job rows by id, skipping those locked by a new dependency, an action or a release
 -- index:   job_pkey
 select id
@@ -253,7 +236,6 @@ for update skip locked;
 -- purpose: lock edges for an update, after their jobs
 -- params:  ids bigint[]
 -- returns: id, satisfied, has_failed
--- moves:
 -- locks:   the edges by id, skipping those that an acknowledgement is satisfying, because it may wait for a job that
 --          the caller has locked
 -- index:   job_dependency_pkey
@@ -268,7 +250,6 @@ for update skip locked;
 -- purpose: keep the states of run groups from changing while their dependents are updated
 -- params:  ids bigint[]
 -- returns: id, name, state, has_ended, culprit_id, reason
--- moves:
 -- locks:   group rows by id, shared, skipping those that are being aggregated
 -- index:   run_group_pkey
 select id, name, state, ended_at is not null, culprit_id, reason

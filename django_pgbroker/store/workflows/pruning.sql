@@ -46,7 +46,6 @@ id, schedule_id, scheduled_for, job_id, run_group_id, created_at, created_at < {
 -- purpose: delete the edges of deleted jobs
 -- params:  after bigint (the ID to start after), days int, batch bigint (edges that are read)
 -- returns: the last ID read (null: no old rows are left), the number deleted
--- moves:
 -- locks:   the edges
 -- index:   job_dependency_pkey
 with seen as materialized (
@@ -81,7 +80,6 @@ select
 -- purpose: delete the names of deleted jobs
 -- params:  after bigint (the ID to start after), days int, batch bigint (names that are read)
 -- returns: the last ID read (null: no old rows are left), the number deleted
--- moves:
 -- locks:   the names
 -- index:   job_name_pkey
 with seen as materialized (
@@ -114,7 +112,6 @@ select (select max(id) from seen where is_old), (select count(*) from pruned);
 -- purpose: delete the tags of jobs that retention has deleted
 -- params:  after bigint (the job ID to start after), days int, batch bigint (tags that are read)
 -- returns: the last job ID that was read (null: no tag that is old enough is left), the number of tags deleted
--- moves:
 -- locks:   the tags
 -- index:   job_tag_job
 with aged as materialized (
@@ -137,7 +134,6 @@ select (select max(job_id) from aged), (select count(*) from pruned);
 -- purpose: delete old signals
 -- params:  after bigint (the ID to start after), days int, batch bigint (signals that are read)
 -- returns: the last ID read (null: no old rows are left), the number deleted
--- moves:
 -- locks:   the signals
 -- index:   signal_pkey
 with seen as materialized (
@@ -159,7 +155,6 @@ select (select max(id) from seen where is_old), (select count(*) from pruned);
 -- purpose: delete old finished groups that have no members, nested groups or edges left
 -- params:  after bigint (the ID to start after), days int, batch bigint (groups that are read)
 -- returns: the last ID read (null: no old rows are left), the number deleted
--- moves:
 -- locks:   the deleted groups, skipping locked rows
 -- index:   run_group_pkey
 with seen as materialized (
@@ -213,7 +208,6 @@ select
 -- purpose: delete old occurrences, except unfinished ones and the latest of each schedule
 -- params:  after bigint (the ID to start after), days int, kept int, batch bigint (rows that are read)
 -- returns: the last ID read (null: no old rows are left), the number deleted
--- moves:
 -- locks:   the occurrences
 -- index:   schedule_run_pkey, schedule_run_occurrence_key
 with seen as materialized (

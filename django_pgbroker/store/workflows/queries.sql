@@ -5,8 +5,6 @@
 -- purpose: find a run group by its id or by its name
 -- params:  id bigint (or null), name text (or null), tenant text (null: any)
 -- returns: id, name, tenant (its name), state, whether it is sealed
--- moves:
--- locks:   none
 -- index:   run_group_pkey, run_group_name_key
 select
     id, name, (select tenant.name from pgbroker.tenant where tenant.id = tenant_id) as tenant, state,
@@ -37,8 +35,6 @@ order by id;
 -- purpose: read the counters of run groups together with their pending deltas, in one snapshot
 -- params:  ids bigint[], most bigint (deltas scanned per group)
 -- returns: id, members, completed, failed, cancelled, expired, culprit_id (or null), whether all deltas were scanned
--- moves:
--- locks:   none
 -- index:   run_group_pkey, run_group_delta_group
 -- The array and the two sort columns select the index. For "run_group_id = x order by id", the planner scans the
 -- primary key if it expects the group to be a large part of the table.
@@ -70,8 +66,6 @@ where run_group.id = any (%(ids)s::bigint[]);
 -- purpose: count a run group's unfinished jobs by state, among a bounded number of them
 -- params:  group_id bigint, most bigint (jobs scanned)
 -- returns: state, count
--- moves:
--- locks:   none
 -- index:   job_group
 -- The array and the two sort columns keep the planner off the primary key, as in count_group_members.
 select state, count(*)
@@ -91,8 +85,6 @@ order by state;
 -- purpose: find the first live and finished members of a run group, for a graph
 -- params:  group_id bigint, most bigint
 -- returns: id, ascending
--- moves:
--- locks:   none
 -- index:   job_group, archived_job_group
 -- The array and the two sort columns keep the planner off the primary key, as in count_group_members.
 select id
@@ -123,8 +115,6 @@ limit %(most)s::bigint;
 -- purpose: read the first, last and dead members of run groups, for the admin's dependency graph
 -- params:  group_ids bigint[], per_end bigint (rows from each end of a group in each table), most bigint (in total)
 -- returns: id, state, job_type (its name), name (in its group, else its key, or null), run_group_id
--- moves:
--- locks:   none
 -- index:   job_group, archived_job_group, archived_job_dead_group, job_name_job
 -- The array and the two sort columns keep the planner off the primary key, as in find_first_members. A plain
 -- UNION would bring it back, because it prefers input that is sorted by ID.
@@ -186,8 +176,6 @@ limit %(most)s::bigint;
 -- purpose: find a run group and its nested groups at any depth
 -- params:  group_id bigint, most bigint
 -- returns: id, ascending
--- moves:
--- locks:   none
 -- index:   run_group_parent
 -- The array and the two sort columns keep the planner off the primary key, as in count_group_members.
 with recursive nested as (
@@ -214,8 +202,6 @@ select id from few order by id;
 -- purpose: list the next unfinished jobs of a run group
 -- params:  group_id bigint, after bigint (an id), batch bigint
 -- returns: id, ascending
--- moves:
--- locks:   none
 -- index:   job_group
 -- The array and the two sort columns keep the planner off the primary key, as in count_group_members.
 select id
@@ -231,8 +217,6 @@ limit %(batch)s::bigint;
 -- purpose: find the dead, cancelled and expired jobs among the next finished members of a run group
 -- params:  group_id bigint, after bigint (an id), rows bigint (scanned), finished_before timestamptz (or null)
 -- returns: the last ID scanned (null: no rows are left), the IDs found in ascending order
--- moves:
--- locks:   none
 -- index:   archived_job_group
 -- The array and the two sort columns keep the planner off the primary key, as in count_group_members.
 select
@@ -261,8 +245,6 @@ from (
 --          total bigint (edges of all of them, in each direction; null for no limit)
 -- returns: id, job_id, depends_on_job_id, depends_on_group_id, signal, wanted, is_deferred, callback, satisfied,
 --          on_failure, failed_at, reason, deadline_at, sent_at (of its signal, when that was sent)
--- moves:
--- locks:   none
 -- index:   job_dependency_child, job_dependency_parent, job_dependency_group, signal_name_key
 -- The arrays and the sort columns select the indexes. One job can have most of the edges, so the planner would
 -- otherwise scan another index or the table.
@@ -322,8 +304,6 @@ order by id;
 -- params:  ids bigint[]
 -- returns: id, state, job_type (name), name (within its group, or null), key (or null), run_group_id (or null); no row
 --          for a job that doesn't exist
--- moves:
--- locks:   none
 -- index:   job_pkey, archived_job_pkey, job_name_job
 select
     wanted.id,
@@ -362,8 +342,6 @@ where coalesce(live.state, archived.state) is not null;
 -- purpose: read the names, states and parent groups of run groups
 -- params:  ids bigint[]
 -- returns: id, name, state, parent_id
--- moves:
--- locks:   none
 -- index:   run_group_pkey
 select id, name, state, parent_id
 from pgbroker.run_group
@@ -377,8 +355,6 @@ order by id;
 -- returns: parent ID, name (in its group, else its key, or null), result (JSON text, or null), reason, gone (null, or
 --          "job" or "run group" if that parent completed but retention deleted its result); in the order of the edges,
 --          and within a group in creation order
--- moves:
--- locks:   none
 -- index:   job_dependency_child, archived_job_pkey, archived_job_group, run_group_pkey, run_group_parent, job_name_job
 -- The arrays and the two sort columns keep the planner off the primary key, as in count_group_members.
 -- Jobs and groups have separate ID sequences, so members are ordered by creation time, then jobs before groups, then by

@@ -5,7 +5,6 @@
 -- purpose: keep the states of run groups from changing while their dependents are redriven
 -- params:  ids bigint[]
 -- returns: id
--- moves:
 -- locks:   group rows by id, shared, waiting for an aggregation
 -- index:   run_group_pkey
 select id
@@ -19,7 +18,6 @@ for share;
 -- purpose: keep live jobs from finishing, for example while their dependents are redriven
 -- params:  ids bigint[]
 -- returns: id
--- moves:
 -- locks:   job rows by id, shared, waiting for an acknowledgement
 -- index:   job_pkey
 select id
@@ -33,7 +31,6 @@ for key share;
 -- purpose: lock the given jobs that a redrive of their parent would restore
 -- params:  ids bigint[]
 -- returns: id, queue (name), tenant (name)
--- moves:
 -- locks:   archived rows by id, waiting for a transaction that is restoring them
 -- index:   archived_job_pkey, job_dependency_child
 select
@@ -56,8 +53,6 @@ for update;
 -- name: forget_failed_edges
 -- purpose: make the edges of cancelled jobs like those of jobs that an operator cancelled, which nothing restores
 -- params:  ids bigint[] (jobs)
--- returns: nothing
--- moves:
 -- locks:   the edges; the caller has locked their jobs
 -- index:   job_dependency_child
 update pgbroker.job_dependency

@@ -5,8 +5,6 @@
 -- purpose: read the next blocked jobs, and whether each one's count of unmet edges is correct
 -- params:  after bigint (the ID to start after), batch bigint
 -- returns: id, whether the count is correct
--- moves:
--- locks:
 -- index:   job_blocked, job_dependency_child
 select
     window_of.id,
@@ -28,8 +26,6 @@ from (
 -- purpose: find sealed groups that haven't finished although all their members have
 -- params:  after bigint (the ID to start after), batch bigint (groups that are read)
 -- returns: id, is_stalled
--- moves:
--- locks:
 -- index:   run_group_pkey
 -- A group that has deltas isn't stalled, because aggregating them updates its state.
 select

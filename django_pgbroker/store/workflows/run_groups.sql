@@ -7,7 +7,6 @@
 --          created_by text; seal_by_seconds float8, seal_by_at timestamptz (both null: never); at_deadline smallint;
 --          is_chain boolean
 -- returns: id; no row when the tenant does not exist
--- moves:
 -- locks:   the new row; waits for a transaction that is inserting the same name
 -- index:   tenant_name_key
 with stored as (
@@ -41,7 +40,6 @@ from stored;
 --          members could starve the seal
 -- params:  ids bigint[]; reason text (null: keep the current one); is_cancel boolean
 -- returns: id; no row for a group that is already sealed or cancelled
--- moves:
 -- locks:   the groups' rows by id, waiting for an aggregation or a seal, but not for transactions that add members
 -- index:   run_group_pkey
 -- If the seal never follows, maintenance seals or cancels the groups at once. A cancellation stays in effect from here
@@ -67,7 +65,6 @@ returning id;
 -- purpose: close run groups to new members, so that they can finish
 -- params:  ids bigint[]; reason text (for those that have none); is_cancel boolean
 -- returns: id; no row for a group that is already sealed
--- moves:
 -- locks:   the groups' rows by id, waiting for transactions that add members
 -- index:   run_group_pkey
 -- The empty delta makes the next aggregation evaluate the group, which may never get another delta.
@@ -98,7 +95,6 @@ select id from sealed order by id;
 -- purpose: make open run groups require all their members, so that cancelling those can't complete a group
 -- params:  ids bigint[]
 -- returns: id; no row for a group that already requires all, is cancelled or has finished
--- moves:
 -- locks:   the groups' rows by id, waiting for an aggregation or a seal, but not for transactions that add members
 -- index:   run_group_pkey
 update pgbroker.run_group
@@ -119,8 +115,6 @@ returning id;
 -- purpose: find a run group by its id, or by its name within its tenant
 -- params:  id bigint, tenant text, name text (either the first, or the other two)
 -- returns: id, name, tenant, sealed_at, seal_by
--- moves:
--- locks:
 -- index:   run_group_pkey, run_group_name_key
 select found.id, found.name, tenant.name, found.sealed_at, found.seal_by
 from (
@@ -150,7 +144,6 @@ cross join lateral (select name from pgbroker.tenant where tenant.id = found.ten
 -- purpose: lock the run groups that weren't sealed in time
 -- params:  batch int
 -- returns: id, name, seal_by, at_deadline
--- moves:
 -- locks:   the groups' rows, skipping those that are gaining a member or being sealed
 -- index:   run_group_unsealed
 select id, name, seal_by, at_deadline
@@ -165,7 +158,6 @@ for update skip locked;
 -- purpose: lock the waiting members of a run group, to cancel them
 -- params:  group_id bigint; batch int
 -- returns: id
--- moves:
 -- locks:   job rows by id, skipping locked rows
 -- index:   job_group
 -- The array and the two sort columns keep the planner off the primary key, as in count_group_members.
@@ -207,8 +199,6 @@ select id from target;
 -- purpose: check whether a run group has unfinished members that aren't running
 -- params:  group_id bigint
 -- returns: true or false
--- moves:
--- locks:
 -- index:   job_group
 select exists (
     select
@@ -221,8 +211,6 @@ select exists (
 -- purpose: find the run groups that have deltas
 -- params:  after bigint (the ID to start after), batch bigint
 -- returns: id
--- moves:
--- locks:
 -- index:   run_group_delta_group
 -- A loose index scan: one step per group, however many deltas it has.
 with recursive found as (
@@ -254,7 +242,6 @@ limit %(batch)s::bigint;
 -- purpose: lock run groups before their deltas are aggregated
 -- params:  ids bigint[]
 -- returns: id
--- moves:
 -- locks:   group rows by id, skipping those locked by another aggregation, a seal or a new dependency
 -- index:   run_group_pkey
 select id
@@ -269,7 +256,6 @@ for no key update skip locked;
 -- params:  ids bigint[], batch bigint (the maximum number of deltas, per group and in total)
 -- returns: id, name, state, completion_policy, threshold, is_sealed, fails_when_empty, has_ended, parent_id, culprit_id,
 --          member_count, completed_count, failed_count, cancelled_count, expired_count, deltas
--- moves:
 -- locks:   group rows, which the caller has locked; their deltas
 -- index:   run_group_pkey, run_group_delta_group
 -- The array and the two sort columns keep the planner off the primary key, as in count_group_members.
@@ -328,8 +314,6 @@ where id = any (%(ids)s::bigint[]) and not exists (select from share where share
 -- purpose: store the new states of run groups, and add deltas for their parent groups and updates for their dependents
 -- params:  ids bigint[] (sorted, unique), and by the same position: states smallint[], ended boolean[],
 --          culprits bigint[], reasons text[]
--- returns: nothing
--- moves:
 -- locks:   group rows, which the caller has locked
 -- index:   run_group_pkey
 with former as materialized (
@@ -380,8 +364,6 @@ where id = any (%(ids)s::bigint[]);
 -- params:  group_ids bigint[], and by the same position: job_ids bigint[] (the recorded jobs, or null); most bigint
 --          (members scanned if there is no dead letter)
 -- returns: group id, id, state, job_type (name), culprit_id; no row if there is no such job
--- moves:
--- locks:
 -- index:   archived_job_pkey
 -- The fallbacks use the indexes run_group_parent and archived_job_group. Each only runs if the previous one found
 -- nothing.

@@ -5,10 +5,8 @@
 -- purpose: serialize sending a signal with starting to wait for it, so that one of the two transactions sees the other
 -- params:  tenant text; names text[]; is_sending boolean; most int (signal locks that a transaction may hold)
 -- returns: one row for each lock that is held now
--- moves:
 -- locks:   advisory locks of the transaction in the order of their keys, exclusive to send and shared to wait for a
 --          signal; waits for each
--- index:
 with wanted as materialized (
     select distinct hashtextextended(concat_ws(' ', 'pgbroker.signal', %(tenant)s::text, given.name), 0) as key
     from unnest(%(names)s::text[]) as given (name)
@@ -22,8 +20,6 @@ from (select key from allowed order by key offset 0) as sorted;
 -- purpose: find edges that still wait for one of these signals although it was sent
 -- params:  tenant text; names text[]; batch int
 -- returns: id
--- moves:
--- locks:
 -- index:   tenant_name_key, signal_name_key, job_dependency_signal
 select edge.id
 from unnest(%(names)s::text[]) as given (name)
@@ -46,7 +42,6 @@ limit %(batch)s::int;
 -- purpose: store a signal, unless it was already sent
 -- params:  tenant, name text; payload, types jsonb; sent_by text (or null)
 -- returns: id of the tenant, whether the signal is new; no row when the tenant does not exist
--- moves:
 -- locks:   the new row
 -- index:   tenant_name_key
 with owner as materialized (
@@ -69,8 +64,6 @@ from owner;
 -- purpose: find the edges that wait for one signal
 -- params:  tenant_id bigint; name text; batch int
 -- returns: id
--- moves:
--- locks:
 -- index:   job_dependency_signal
 select id
 from pgbroker.job_dependency
@@ -86,8 +79,6 @@ limit %(batch)s::int;
 -- params:  after_tenant_id bigint, after_name text (where the previous scan ended; 0 and '' at first); names int; batch
 --          int
 -- returns: tenant_id and name of each signal checked, and the ID of an edge to satisfy (or null)
--- moves:
--- locks:
 -- index:   job_dependency_signal, signal_name_key
 -- A loose index scan: one step per name, however many jobs wait for it.
 with recursive waited as (
@@ -141,8 +132,6 @@ order by waited.tenant_id, waited.signal;
 -- params:  after_tenant_id bigint, after_name text (where the previous page ended; 0 and '' at first); names int; most
 --          int (edges counted per name)
 -- returns: tenant_id, tenant (its name), name, edges (up to most), nearest deadline among those
--- moves:
--- locks:   none
 -- index:   job_dependency_signal
 -- A loose index scan: one step per name, however many jobs wait for it.
 with recursive waited as (
@@ -258,8 +247,6 @@ select
 -- purpose: read the signals that a job waited for and that were sent
 -- params:  id bigint
 -- returns: name, payload as text, sent_at, the payload's types as text
--- moves:
--- locks:
 -- index:   job_dependency_child, signal_name_key
 with edge as materialized (
     select id, tenant_id, signal
