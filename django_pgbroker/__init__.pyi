@@ -1,5 +1,10 @@
 """The public names. ``__init__.py`` reads this file, and imports each name on first use."""
 
+from . import outbox as outbox
+from . import signals as signals
+from .domain.action_report import ActionReport as ActionReport
+from .domain.action_report import Refusal as Refusal
+from .domain.action_report import RefusalKind as RefusalKind
 from .domain.directives import Cancel as Cancel
 from .domain.directives import Discard as Discard
 from .domain.directives import Retry as Retry
@@ -58,33 +63,30 @@ from .domain.failures.backoff import Exponential as Exponential
 from .domain.failures.backoff import Linear as Linear
 from .domain.failures.backoff import RetryPolicy as RetryPolicy
 from .domain.failures.breakers import CircuitBreaker as CircuitBreaker
+from .domain.failures.error_filter import ErrorFilter as ErrorFilter
 from .domain.failures.retry_by_error import ByError as ByError
+from .domain.failures.retry_preview import DelayBounds as DelayBounds
+from .domain.failures.retry_preview import preview_delays as preview_delays
 from .domain.job_filter import JobFilter as JobFilter
 from .domain.limits.deduplication import Debounce as Debounce
 from .domain.limits.deduplication import Unique as Unique
 from .domain.limits.rules import Concurrency as Concurrency
 from .domain.limits.rules import RateLimit as RateLimit
 from .domain.progress import Progress as Progress
-from .domain.states import JobState as JobState
-from .domain.version import __version__ as __version__
-from .domain.workflows.dependency_states import GroupState as GroupState
-from .domain.action_report import ActionReport as ActionReport
-from .domain.action_report import Refusal as Refusal
-from .domain.action_report import RefusalKind as RefusalKind
-from .domain.failures.error_filter import ErrorFilter as ErrorFilter
-from .domain.failures.retry_preview import DelayBounds as DelayBounds
-from .domain.failures.retry_preview import preview_delays as preview_delays
 from .domain.records import JobFailure as JobFailure
 from .domain.schedules.declared import JobSchedule as JobSchedule
 from .domain.schedules.declared import cron as cron
 from .domain.schedules.declared import every as every
 from .domain.schedules.declared import once as once
 from .domain.schedules.occurrence_header import JobOccurrence as JobOccurrence
+from .domain.states import JobState as JobState
 from .domain.stops import JobStopped as JobStopped
 from .domain.stops import StopKind as StopKind
+from .domain.version import __version__ as __version__
 from .domain.workflows.completion import at_least as at_least
 from .domain.workflows.completion import share as share
 from .domain.workflows.dependencies import Dependency as Dependency
+from .domain.workflows.dependency_states import GroupState as GroupState
 from .operations.actions.jobs import cancel_jobs as cancel_jobs
 from .operations.actions.jobs import clone_job as clone_job
 from .operations.actions.jobs import discard_jobs as discard_jobs
@@ -166,5 +168,3 @@ from .worker.handlers.chunk import ChunkJob as ChunkJob
 from .worker.handlers.context import JobContext as JobContext
 from .worker.handlers.context import current_job as current_job
 from .worker.handlers.log_capture import JobLogHandler as JobLogHandler
-from . import outbox as outbox
-from . import signals as signals
