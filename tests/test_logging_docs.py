@@ -15,6 +15,7 @@ from django_pgbroker import telemetry
 ROOT = Path(__file__).resolve().parents[1]
 PAGE = (ROOT / "docs/reference/events.md").read_text()
 ROWS = dict(re.findall(r"^\| `([\w.]+)` \| ([^|]+) \|", PAGE.partition("## Log events")[2], re.MULTILINE))
+ROUTINE = dict.fromkeys(re.findall(r"`([\w.]+)`", PAGE.partition("These routine events")[2]), "info or debug")
 LEVELS = {"debug", "info", "warning", "error"}
 
 
@@ -47,15 +48,15 @@ def test_every_logged_event_is_documented_with_its_level():
 
     assert len(events) > 20
     for event, levels in events.items():
-        assert event in ROWS, f"add {event} to docs/reference/events.md"
-        assert levels <= set(re.findall(r"\w+", ROWS[event])), event
+        assert event in ROWS | ROUTINE, f"add {event} to docs/reference/events.md"
+        assert levels <= set(re.findall(r"\w+", (ROWS | ROUTINE)[event])), event
 
 
 def test_every_documented_event_is_logged_by_the_code():
     events, patterns = emitted()
 
     assert list(ROWS) == sorted(ROWS)
-    for event in ROWS:
+    for event in ROWS | ROUTINE:
         assert event in events or any(pattern.fullmatch(event) for pattern in patterns), event
 
 
