@@ -10,26 +10,28 @@ from psycopg.pq import TransactionStatus
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.runtime.db.django_connections import transaction_status
+from django_pgbroker.runtime.names import create_missing_queues, store_celery_name
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.names import find_celery_name, set_celery_name
+from django_pgbroker.store.names import find_celery_name
 
 #: The stored name, by ``own`` and ``DEFAULT_QUEUE``.
 _names: dict[tuple[str, str], str] = {}
 
 
-def declare_name(own: str, alias: str) -> bool:
-    """Store ``own``, unless another app was first. Return whether this call has stored it."""
+def declare_name(own: str, alias: str) -> None:
+    """Store ``own``, unless another app was first."""
     settings = get_settings()
-    is_first = set_celery_name(CallerGateway(alias), settings.default_queue, own)
-    if alias != settings.database_of(settings.default_queue):
-        return False
-    _names.pop((own, settings.default_queue), None)
-    load_name(own)
-    return is_first
+    store_celery_name(CallerGateway(alias), own)
+    if alias == settings.database_of(settings.default_queue):
+        _names.pop((own, settings.default_queue), None)
+        load_name(own)
 
 
-def load_name(own: str) -> None:
-    """Read the name unless it is known. An error is left to the caller's own query."""
+def load_name(own: str, *, may_store: bool = False) -> None:
+    """Read the name unless it is known. An error is left to the caller's own query.
+
+    A sender passes ``may_store``, so that no other app can later take the queue that its task is in.
+    """
     settings = get_settings()
     queue = settings.default_queue
     if (own, queue) in _names or settings.inline:
@@ -38,7 +40,12 @@ def load_name(own: str) -> None:
     connection = gateway.connection
     if connection.vendor == "postgresql" and transaction_status(connection) != TransactionStatus.INERROR:
         with suppress(DatabaseError, InterfaceError):
-            if name := find_celery_name(gateway, queue):
+            name = find_celery_name(gateway, queue)
+            if may_store and not name:
+                create_missing_queues(gateway, [queue])
+                store_celery_name(gateway, own)
+                name = find_celery_name(gateway, queue)
+            if name:
                 _names[own, queue] = name
 
 

@@ -18,7 +18,6 @@ CELERY = "celery -A mailroom.celery worker -c 1 -l INFO --without-mingle --witho
 RENAMED = {"default": ("celery.default", {}), "green": ("green", {"CELERY_TASK_DEFAULT_QUEUE": "green"})}
 
 QUEUES = "select array_agg(distinct name) from pgbroker.job join pgbroker.queue on queue.id = queue_id"
-PAUSED = "select array_agg(name order by name) from pgbroker.queue where paused_at is not null"
 
 
 @pytest.fixture
@@ -50,7 +49,7 @@ def stop(worker):
     [("default", f"{CELERY} default", None), ("green", "django pgbroker_worker --queues green", "0.5.0")],
 )
 @pytest.mark.expects_errors("job.dead", "KeyError")
-def test_tasks_follow_their_queue_with_its_pause(postbox, owner_crew, finished, *, queue, command, through):
+def test_tasks_follow_their_queue_once_it_is_resumed(postbox, owner_crew, finished, *, queue, command, through):
     old, new = (postbox(version, queue, RENAMED[queue][1]) for version in ("0.4.0", "now"))
     old.run("shop postbox.migrate")
     [worker] = wait_until_ready(old.start(f"{CELERY} {queue}"))
@@ -61,10 +60,12 @@ def test_tasks_follow_their_queue_with_its_pause(postbox, owner_crew, finished, 
     for version in filter(None, (through, "now")):
         postbox(version, "celery").run("shop postbox.migrate")
 
-    assert owner_crew.one(PAUSED) == sorted(["default", RENAMED[queue][0]])
+    new.run("shop postbox.migrate")
+    assert owner_crew.one(QUEUES) == ["default"]
 
+    new.run("django pgbroker_queues resume default")
+    new.run("shop postbox.migrate")
     [worker] = wait_until_ready(new.start(command))
-    new.run(f"django pgbroker_queues resume {RENAMED[queue][0]}")
     new.run("shop postbox.make_due postbox.redrive")
     wait_until(lambda: len(finished()) == 5, "the tasks run", 30)
     stop(worker)

@@ -250,7 +250,7 @@ def test_every_statement_is_granted_to_the_worker_or_the_operator(roles):
     operators_only = set(denied("worker", set(statement_names()) - {"fetch_arguments", "close_arguments"}))
     assert "edit_dead_letter" in operators_only
     erasure_only = {"scrub_audit_entries", "scrub_group_dependents", "scrub_run_groups"}
-    setup_only = {"clear_copied_state", "add_names_with_ids", "move_misplaced_dead_tasks"}
+    setup_only = {"clear_copied_state", "add_names_with_ids", "move_old_dead_tasks"}
     assert set(denied("operator", operators_only)) == erasure_only | setup_only
     assert not set(denied("owner", erasure_only))
 

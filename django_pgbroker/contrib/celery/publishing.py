@@ -141,7 +141,7 @@ def _choose_queue(celery_queue: str, job_type: JobType) -> str | None:
 
 
 def _enqueue(message: TaskMessage) -> None:
-    load_default_name()
+    load_default_name(may_store=True)
     job = prepare_task(message)
     run_pipeline([job], is_project_call=True)
     remember_until_commit(message.task_id, job.using)

@@ -6,11 +6,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.app import get_app, read_setting
 from django_pgbroker.contrib.celery.names import queue_name
-from django_pgbroker.lazy import lazy_function
 from django_pgbroker.runtime import default_queue
-from django_pgbroker.tenancy import all_tenants
-
-_move_early_tasks = lazy_function("django_pgbroker.contrib.celery.misplaced_tasks.move_early_tasks")
 
 
 def own_queue(app: Any = None) -> str:
@@ -18,15 +14,12 @@ def own_queue(app: Any = None) -> str:
 
 
 def declare_default_name(alias: str) -> None:
-    name = get_app().conf.task_default_queue
-    if default_queue.declare_name(queue_name(name), alias):
-        with all_tenants():
-            _move_early_tasks(alias, name)
+    default_queue.declare_name(queue_name(get_app().conf.task_default_queue), alias)
 
 
-def load_default_name(app: Any = None) -> None:
+def load_default_name(app: Any = None, *, may_store: bool = False) -> None:
     """Call this before ``find_job_queue()``, where a query is allowed."""
-    default_queue.load_name(own_queue(app))
+    default_queue.load_name(own_queue(app), may_store=may_store)
 
 
 def find_job_queue(celery_queue: str, app: Any = None) -> str:

@@ -3,16 +3,18 @@
 import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
 from unittest.mock import Mock
 
 import pytest
 from django.core.management.sql import emit_post_migrate_signal
-from django.db import connections
+from django.db import connections, transaction
 
 import django_pgbroker as broker
 from django_pgbroker import JobState
-from django_pgbroker.contrib.celery import misplaced_tasks
+from django_pgbroker.contrib.celery import old_tasks
+from django_pgbroker.contrib.celery.app import read_setting
+from django_pgbroker.contrib.celery.priorities import _find_sign
 from django_pgbroker.domain.states import ParkedReason
 from django_pgbroker.models import AuditEntry, Job, JobPayload, Queue
 from django_pgbroker.runtime import default_queue
@@ -126,7 +128,7 @@ def test_a_missing_file_delays_no_other_task(send_old, tmp_path, caplog):
 def test_a_storage_that_is_down_is_tried_once(send_old, monkeypatch):
     ids = send_old(LARGE), send_old(LARGE), send_old()
     with monkeypatch.context() as patch:
-        patch.setattr(misplaced_tasks, "read_payload", read := Mock(side_effect=TimeoutError))
+        patch.setattr(old_tasks, "read_payload", read := Mock(side_effect=TimeoutError))
         migrate()
     assert (read.call_count, queues_of(*ids)) == (1, ["default", "default", NEW])
     migrate()
@@ -134,7 +136,7 @@ def test_a_storage_that_is_down_is_tried_once(send_old, monkeypatch):
 
 
 def test_each_task_is_converted_once(send_old, monkeypatch):
-    monkeypatch.setattr(misplaced_tasks, "_BATCH", 4)
+    monkeypatch.setattr(old_tasks, "_BATCH", 4)
     ids = [send_old() for _ in range(10)]
     migrate()
     assert set(queues_of(*ids)) == {NEW}
@@ -144,14 +146,16 @@ def test_each_task_is_converted_once(send_old, monkeypatch):
     assert set(queues_of(*ids)) == {"default"}
 
 
-def test_paused_tasks_stay_paused(send_old):
+def test_tasks_leave_a_paused_queue_only_after_it_is_resumed(send_old, caplog):
     job_id = send_old()
-    broker.pause_queue("default", actor="ada", reason="outage", until=3600)
+    broker.pause_queue("default", actor="ada")
     migrate()
+    assert (queues_of(job_id), count_warnings(caplog)) == (["default"], 1)
+    assert not Queue.objects.get(name=NEW).paused_at
 
-    pauses = Queue.objects.filter(name__in=["default", NEW]).values_list("paused_by", "pause_reason", "resume_at")
-    assert (queues_of(job_id), len(set(pauses))) == ([NEW], 1)
-    assert run_jobs() == []
+    broker.resume_queue("default", actor="ada")
+    migrate()
+    assert (queues_of(job_id), count_warnings(caplog)) == ([NEW], 1)
 
 
 def test_a_dead_letter_is_redriven_to_its_queue_with_its_priority(app, configure):
@@ -169,33 +173,51 @@ def test_a_dead_letter_is_redriven_to_its_queue_with_its_priority(app, configure
     assert (queues_of(job_id), lead_of(job_id)) == ([NEW], (-3, -3e6))
 
 
-def test_a_task_stays_if_the_settings_lack_its_queue(send_old, configure):
-    job_id = send_old(queue="green")
+def become(app, default_queue, order="rabbitmq"):
+    """Give this process the settings of another app."""
+    app.conf.update(task_default_queue=default_queue, broker_transport_options={"priority_order": order})
+    read_setting.cache_clear()
+    _find_sign.cache_clear()
+
+
+def test_each_app_converts_its_default_queue_with_its_own_settings(app, send_old, configure, caplog):
+    of_green, moved_by_operator = send_old(queue="green", priority=3), send_old(queue="mail")
     configure(QUEUES={"default": {}})
     migrate()
-    assert queues_of(job_id) == ["default"]
+    assert queues_of(of_green, moved_by_operator) == ["default", "default"]
+
+    configure(QUEUES={"default": {}, "green": {}, "mail": {}})
+    become(app, "green", "redis")
+    migrate()
+
+    assert (queues_of(of_green, moved_by_operator), lead_of(of_green)[0]) == (["green", "default"], -3)
+    assert count_warnings(caplog) == 0
 
 
-def test_the_tasks_that_an_app_sent_before_another_took_the_default_queue_move(app, echo, configure):
+@pytest.mark.parametrize("block", [nullcontext, transaction.atomic])
+def test_the_first_sender_keeps_the_default_queue(app, echo, block):
     run_sql("update pgbroker.queue set celery_name = null")
     default_queue._names.clear()
-    app.conf.task_default_queue = "green"
-    calls = [("green", ()), ("green", (LARGE,)), ("blue", ()), ("other", ())]
-    ids = [job_of(echo.apply_async(args, queue=queue)).id for queue, args in calls]
-    assert queues_of(*ids) == ["default", "default", "blue", "other"]
-    assert {each["pgbroker.celery"] for each in JobPayload.objects.values_list("headers", flat=True)} == {2}
+    become(app, "green")
+    with block():
+        ids = [job_of(echo.delay()).id]
+        with closing(open_gateway("default", "test").connection) as other:  # It is committed, and nobody waits for it.
+            assert other.execute("select celery_name from pgbroker.queue for no key update nowait").fetchall() == [
+                ("green",)
+            ]
 
-    app.conf.task_default_queue = "blue"
+    become(app, "blue")
     declare_names("default")
-    app.conf.task_default_queue = "green"
-    ids.append(job_of(echo.apply_async(queue="green")).id)
+    ids += [job_of(echo.apply_async(queue=name)).id for name in ("green", "blue")]
 
-    assert queues_of(*ids) == ["green", "green", "default", "other", "green"]
+    assert queues_of(*ids) == ["default", "default", "blue"]
+    assert {each["pgbroker.celery"] for each in JobPayload.objects.values_list("headers", flat=True)} == {2}
 
 
 @pytest.mark.parametrize(
     ("meanwhile", "expected"),
     [
+        (lambda _: broker.pause_queue("default", actor="ada"), ("default", 0)),
         (lambda job_id: broker.move_jobs(job_id, "other", actor="ada"), ("other", 0)),
         (lambda job_id: broker.set_job_priorities(job_id, 3, actor="ada"), ("default", 3)),
         (
@@ -206,12 +228,12 @@ def test_the_tasks_that_an_app_sent_before_another_took_the_default_queue_move(a
             ("default", 0),
         ),
     ],
-    ids=["move", "priority", "claim"],
+    ids=["pause", "move", "priority", "claim"],
 )
 def test_a_change_after_the_scan_wins(send_old, monkeypatch, meanwhile, expected):
     declare_names("default", ["other"])
     job_id = send_old()
-    monkeypatch.setattr(misplaced_tasks, "create_missing_queues", lambda *_: meanwhile(job_id))
+    monkeypatch.setattr(old_tasks, "create_missing_queues", lambda *_: meanwhile(job_id))
     migrate()
     assert (*queues_of(job_id), lead_of(job_id)[0]) == expected
 
@@ -227,12 +249,12 @@ def test_a_locked_task_is_left_to_the_next_migrate(send_old, caplog):
 
 def test_concurrent_conversions_change_each_task_once(app, send_old, monkeypatch):
     def convert(alias):
-        misplaced_tasks.convert_old_tasks(alias)
+        old_tasks.convert_old_tasks(alias)
         connections.close_all()
 
     app.conf.broker_transport_options = {"priority_order": "redis"}
     ids, barrier = [send_old(priority=3) for _ in range(20)], threading.Barrier(3)
-    monkeypatch.setattr(misplaced_tasks, "create_missing_queues", lambda *_: barrier.wait(60))
+    monkeypatch.setattr(old_tasks, "create_missing_queues", lambda *_: barrier.wait(60))
     with ThreadPoolExecutor(3) as pool:
         list(pool.map(convert, ["default"] * 3))
     assert set(map(lead_of, ids)) == {(-3, -3_000_000)}

@@ -1,10 +1,11 @@
--- The SQL for contrib/celery/misplaced_tasks.py.
+-- The SQL for contrib/celery/old_tasks.py.
 
 
--- name: lock_misplaced_tasks
--- purpose: lock waiting tasks and add to their headers, from which move_misplaced_tasks computes their order
--- params:  ids bigint[], source text and old_priority int (as they were read), headers jsonb
--- returns: job_id; no row for a task that is running or locked, or has changed since it was read
+-- name: lock_old_tasks
+-- purpose: lock waiting tasks and add to their headers, from which move_old_tasks computes their order
+-- params:  ids bigint[], source text and old_priority int (as they were read), target text, headers jsonb
+-- returns: job_id; no row for a task that is running or locked, has changed since it was read, or would leave a
+--          paused queue
 -- locks:   job rows, skipping locked rows; their payloads
 -- index:   job_pkey, job_payload_pkey
 update pgbroker.job_payload
@@ -14,19 +15,21 @@ where job_id = any (array(
     from pgbroker.job
     where id = any (%(ids)s::bigint[])
       and state <> {{ job.running }}
-      and queue_id = (select id from pgbroker.queue where name = %(source)s::text)
+      and queue_id = (
+          select id from pgbroker.queue where name = %(source)s::text and (paused_at is null or name = %(target)s::text)
+      )
       and priority = %(old_priority)s::int
     for no key update skip locked
 ))
 returning job_id;
 
 
--- name: move_misplaced_tasks
+-- name: move_old_tasks
 -- purpose: give waiting tasks their queue, priority and order, and write an audit entry for those that change queue
 -- params:  ids bigint[], source text, target text, priority int
 -- returns: id
 -- moves:   parked -> pending
--- locks:   the jobs' rows, which the caller has locked; the target's row, if it takes over a pause
+-- locks:   the jobs' rows, which the caller has locked
 -- index:   job_pkey
 -- A task that is parked on a key is woken, because it may need other keys now, or be below the key's lower bound.
 with target as materialized (
@@ -44,16 +47,6 @@ changed as (
     where id = any (%(ids)s::bigint[])
     returning id, tenant_id
 ),
--- Tasks that an operator has paused must not start because they have moved.
-paused as (
-    update pgbroker.queue
-    set paused_at = source.paused_at, paused_by = source.paused_by, pause_reason = source.pause_reason,
-        resume_at = source.resume_at
-    from pgbroker.queue as source
-    where queue.name = %(target)s::text and queue.paused_at is null
-      and source.name = %(source)s::text and source.paused_at is not null
-      and exists (select from changed)
-),
 audited as (
     {{ insert_audit_entry(
         tenant_id, 'celery', 'code', 'job.move',
@@ -66,7 +59,7 @@ audited as (
 select id from changed;
 
 
--- name: move_misplaced_dead_tasks
+-- name: move_old_dead_tasks
 -- purpose: give dead letters the queue, priority and headers that a redrive needs
 -- params:  ids bigint[], target text, priority int, headers jsonb
 -- returns: id

@@ -1,11 +1,10 @@
-"""Give tasks the queue and the order that they would get today, if their sender couldn't know those.
+"""In ``migrate``, give the tasks of 0.4.0 the queue and the order that they would get today.
 
-0.4.0 stored two of Celery's queues in the default queue, let priorities age, and ran the highest number first.
-And until a name is stored for the default queue, each app takes that queue for its own.
+That release stored two of Celery's queues in the default queue, let priorities age, and ran the highest number first.
 """
 
 import json
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
@@ -18,7 +17,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import queue_name
 from django_pgbroker.contrib.celery.priorities import to_job_priority
-from django_pgbroker.contrib.celery.queues import find_job_queue, load_default_name
+from django_pgbroker.contrib.celery.queues import find_job_queue, load_default_name, own_queue
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.internal_headers import CELERY_HEADER, STRICT_HEADER
@@ -42,68 +41,65 @@ class _Change(NamedTuple):
 
 
 def convert_old_tasks(alias: str) -> None:
-    """Convert the waiting tasks and dead letters that have the header of 0.4.0."""
-    is_old = {f"headers__{CELERY_HEADER}": 1}
-    _convert(_read_waiting(alias).filter(**is_old), _move_waiting)
-    _convert(DeadLetter.objects.using(alias).filter(**is_old).annotate(envelope=KT("arguments__envelope")), _move_dead)
+    """Convert the waiting tasks and dead letters that have the old header, and report those that are left."""
+    waiting = Job.objects.using(alias).alias(headers=F("payload__headers"), arguments=F("payload__arguments"))
+    left = _convert(waiting, _move_waiting) + _convert(DeadLetter.objects.using(alias), _move_dead)
+    if left:
+        telemetry.warning(
+            "celery.tasks_not_converted",
+            f"Could not convert {counted(left.total(), 'Celery task')} of an earlier release, so no worker may take "
+            f"them. Run `manage.py migrate` again when they are no longer {' or '.join(left)}.",
+            database=alias,
+        )
 
 
-def move_early_tasks(alias: str, name: str) -> None:
-    """Move the tasks that other apps sent before ``name`` was stored for the default queue."""
-    in_default = Q(queue__name=get_settings().default_queue)
-    has_name = Q(envelope__startswith=f'{{"queue":{json.dumps(name)},')
-    tasks = _read_waiting(alias).filter(headers__has_key=CELERY_HEADER)
-    _convert(tasks.filter(~Q(arguments__has_key="envelope") | (in_default ^ has_name)), _move_waiting)
-
-
-def _read_waiting(alias: str) -> QuerySet[Any]:
-    jobs = Job.objects.using(alias).alias(headers=F("payload__headers"), arguments=F("payload__arguments"))
-    tasks: QuerySet[Any] = jobs.annotate(envelope=KT("arguments__envelope"))
-    return tasks
-
-
-def _convert(tasks: QuerySet[Any], move: Callable[[CallerGateway, dict[str, Any]], int]) -> None:
-    gateway, left, cause = CallerGateway(tasks.db), 0, "They are running or locked."
-    is_storage_down = False
+def _convert(tasks: QuerySet[Any], move: Callable[[CallerGateway, dict[str, Any]], int]) -> Counter[str]:
+    """Return the number of tasks that are left, by cause."""
+    gateway, left, is_storage_down = CallerGateway(tasks.db), Counter[str](), False
     for batch in _read_batches(tasks):
         load_default_name()
         changes: dict[_Change, list[int]] = defaultdict(list)
         for job_id, queue, priority, tenant, envelope, stored in batch:
+            if is_storage_down and not envelope:  # Don't wait for a timeout for each file.
+                left["in a storage that is down"] += 1
+                continue
             try:
-                if envelope or not is_storage_down:  # Don't wait for a timeout for each file.
-                    text = envelope or decrypt_arguments(json.loads(read_payload(stored)), tenant)["envelope"]
-                    changes[_plan(queue, priority, text)].append(job_id)
+                text = envelope or decrypt_arguments(json.loads(read_payload(stored)), tenant)["envelope"]
+                sent = TaskMessage.from_arguments({"task_id": "", "body": "", "envelope": text})
             except Exception as error:
-                cause = f"{type(error).__name__}: {error}"
+                left[f"unreadable ({type(error).__name__})"] += 1
                 is_storage_down |= not (envelope or isinstance(error, PgbrokerError))
-        left += len(batch)
+            else:
+                if change := _plan(queue, priority, sent):
+                    changes[change].append(job_id)
         for change, ids in changes.items():
             create_missing_queues(gateway, [change.target])
             with gateway.all_or_nothing(read_committed=True):
-                left -= move(gateway, change._asdict() | {"ids": array_of_integers(ids)})
-    if left:
-        message = f"Could not check the queue of {counted(left, 'Celery task')}. Run `manage.py migrate` again. {cause}"
-        telemetry.warning("celery.tasks_not_converted", message, database=tasks.db)
+                moved = move(gateway, change._asdict() | {"ids": array_of_integers(ids)})
+            left["paused, running or locked"] += len(ids) - moved
+    return +left
 
 
 def _read_batches(tasks: QuerySet[Any]) -> Iterator[list[tuple[Any, ...]]]:
     """A row has the stored arguments only if its envelope is encrypted or in a file."""
     stored = Case(When(~Q(arguments__has_key="envelope"), then=Cast("arguments", TextField())))
-    rows = tasks.order_by("pk").values_list("pk", "queue__name", "priority", "tenant__name", "envelope", stored)
+    old = tasks.filter(**{f"headers__{CELERY_HEADER}": 1}).order_by("pk")
+    rows = old.values_list("pk", "queue__name", "priority", "tenant__name", KT("arguments__envelope"), stored)
     after = 0
     while batch := list(rows.filter(pk__gt=after)[:_BATCH]):
         yield batch
         after = batch[-1][0]
 
 
-def _plan(queue: str, priority: int, envelope: str) -> _Change:
+def _plan(queue: str, priority: int, sent: TaskMessage) -> _Change | None:
     """Keep a queue that the settings route to, and a priority that an operator or ``DEFAULT_PRIORITY`` has set."""
-    settings = get_settings()
-    sent = TaskMessage.from_arguments({"task_id": "", "body": "", "envelope": envelope})
+    settings, name, target = get_settings(), queue_name(sent.queue), find_job_queue(sent.queue)
+    default = settings.default_queue
+    if queue == default and name not in (own_queue(), default):
+        return None  # It belongs to another app's default queue, and is left to that app. Or an operator has moved it.
     routed = {*settings.routes.values(), *(each.queue for each in settings.tenants.values())}
-    target = find_job_queue(sent.queue)
     should_move = (
-        queue in {settings.default_queue} | ({queue_name(sent.queue)} - routed)
+        queue in {default} | ({name} - routed)
         and (settings.queues is None or target in settings.queues)
         and settings.database_of(target) == settings.database_of(queue)
     )
@@ -115,9 +111,9 @@ def _plan(queue: str, priority: int, envelope: str) -> _Change:
 
 
 def _move_waiting(gateway: CallerGateway, params: dict[str, Any]) -> int:
-    ids = array_of_integers(job_id for (job_id,) in gateway.fetch("lock_misplaced_tasks", params))
-    return len(gateway.fetch("move_misplaced_tasks", params | {"ids": ids}))
+    ids = array_of_integers(job_id for (job_id,) in gateway.fetch("lock_old_tasks", params))
+    return len(gateway.fetch("move_old_tasks", params | {"ids": ids}))
 
 
 def _move_dead(gateway: CallerGateway, params: dict[str, Any]) -> int:
-    return len(gateway.fetch("move_misplaced_dead_tasks", params))
+    return len(gateway.fetch("move_old_dead_tasks", params))
