@@ -38,3 +38,10 @@ def test_times_are_shortened_and_fingerprints_are_never_cut():
     row = ["00b7cf851d54880a", "order 0: the supplier answers 503", "2026-12-01T04:31:15Z"]
     assert fit_table(head, [row], 80)[1].split("  ") == row
     assert fit_table(head, [row], 50)[1].split("  ") == ["00b7cf851d54880a", "order 0: the supp…", "12-01 04:31Z"]
+
+
+def test_names_that_differ_at_their_end_can_be_told_apart():
+    names = [f"shop.notifications.[bold]tasks.send_order_confirmation_{each}" for each in ("email", "sms")]
+    lines = fit_table(["id", "type"], [["1", name] for name in names], 30)
+
+    assert [(line[4:9], line[-3:], len(line)) for line in lines[1:]] == [("shop.", "ail", 30), ("shop.", "sms", 30)]

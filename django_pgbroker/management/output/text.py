@@ -5,7 +5,8 @@
 
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from io import StringIO
 from shutil import get_terminal_size
@@ -97,12 +98,29 @@ def fit_table(
     return _truncate_columns(columns, width)
 
 
+@dataclass
+class _Name:
+    """A cell that is cut in the middle, because dotted names differ at their end."""
+
+    text: str
+
+    def __rich_measure__(self, console: Any, options: Any) -> Any:
+        return console.measure(console.render_str(self.text, markup=False, emoji=False), options=options)
+
+    def __rich_console__(self, console: Any, options: Any) -> Iterator[Any]:
+        text, width = self.text, options.max_width
+        if len(text) > width:
+            text = f"{text[: (width - 1) // 2]}…{text[len(text) - width // 2 :]}"
+        yield console.render_str(text, markup=False, emoji=False, highlight=False)
+
+
 def _truncate_columns(columns: Mapping[str, Sequence[str]], width: int) -> list[str]:
     from rich import console, table, text  # noqa: PLC0415
 
     grid = table.Table.grid(*(table.Column(no_wrap=name in _NEVER_TRUNCATED) for name in columns), padding=(0, 2))
     for row in [columns, *zip(*columns.values(), strict=True)]:
-        grid.add_row(*(text.Text(cell, no_wrap=True) for cell in row))  # A plain string would be read as markup.
+        # A plain string would be read as markup.
+        grid.add_row(*(text.Text(cell, no_wrap=True) if " " in cell else _Name(cell) for cell in row))
     console.Console(file=(out := StringIO()), width=width, height=1, color_system=None).print(grid)
     return [line.rstrip() for line in out.getvalue().splitlines()]
 
