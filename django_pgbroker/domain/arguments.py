@@ -91,9 +91,10 @@ class HandlerSignature:
                 known += 1
             elif is_required:
                 return f"The required argument {name!r} is missing."
-        if known == len(arguments) or self.accepts_kwargs or self.is_wrapped:
+        if known == len(arguments) or self.accepts_kwargs:
             return None
-        return f"The handler has no parameter {show_value(min(arguments.keys() - self.names))}."
+        hint = f" {_CONSUMED_HINT}" if self.is_wrapped else ""
+        return f"The handler has no parameter {show_value(min(arguments.keys() - self.names))}.{hint}"
 
 
 #: The signature of a handler that accepts any keyword arguments.

@@ -8,9 +8,12 @@ import pytest
 from django.db import transaction
 
 from django_pgbroker import ConfigurationError, InvalidArguments, InvalidOption, JobState, job
-from django_pgbroker.models import Job
+from django_pgbroker.domain.states import Outcome
+from django_pgbroker.models import Execution, Job
+from django_pgbroker.operations.setup.deploy_check import check_stored
 from django_pgbroker.registry import registry
 from django_pgbroker.testing import assert_enqueued
+from tests.maintenance.waiting import wait_until
 
 
 def send(client, order_id: int, note=""):
@@ -166,15 +169,30 @@ def test_a_context_manager_changes_no_check(declare):
 
 
 @pytest.mark.parametrize("decorator", [changes_kwargs, WrapperClass])
-def test_an_undeclared_argument_is_refused_but_a_stored_job_runs(declare, run_until_empty, decorator):
-    stored = declare("tests.send")(lambda **_: None).enqueue(order_id=7, account="client")
+def test_a_stored_job_with_an_undeclared_argument_waits_until_it_is_declared(declare, start, decorator):
+    stored = declare("tests.send", at_most_once=True)(lambda **_: None).enqueue(order_id=7, account="client")
     registry.forget("tests.send")
-    declared = declare("tests.send")(decorator(send))
+    declared = declare("tests.send", at_most_once=True)(wrapper := decorator(send))
 
     with pytest.raises(InvalidArguments, match="__signature__"):
         declared.enqueue(order_id=7, account="client")
-    run_until_empty()
-    assert stored.result() == ["client", 7, ""]
+    assert [each.level for each in check_stored("default").problems] == ["error"]
+    worker = start()
+    wait_until(lambda: Execution.objects.filter(outcome=Outcome.SNOOZED).exists(), "the job is postponed")
+    assert worker.drain() == 0
+
+    registry.forget("tests.send")
+    wrapper.__signature__ = inspect.signature(lambda order_id, account: None)
+    declare("tests.send", at_most_once=True)(wrapper)
+    start()
+    assert stored.wait(60) == ["client", 7, ""]
+
+
+def test_the_deploy_check_warns_of_an_argument_that_only_a_decorator_could_supply(declare, broker_database):
+    declared = declare()(passes_on(send))
+    incomplete, _ = declared.enqueue(order_id=7), declared.enqueue("client", 7, "")
+
+    assert [(each.level, each.job_ids) for each in check_stored("default").problems] == [("warning", [incomplete.id])]
 
 
 def declares_signature(function):

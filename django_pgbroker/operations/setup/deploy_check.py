@@ -1,6 +1,6 @@
 """Check that stored jobs and schedules can run with the code of this process."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import chain
 from typing import Any
@@ -16,10 +16,11 @@ from django_pgbroker.domain.internal_headers import FORWARD_HEADER
 from django_pgbroker.domain.redaction import redact
 from django_pgbroker.domain.schedules.spec import read_schedule
 from django_pgbroker.domain.text import abridge
+from django_pgbroker.domain.wrappers import inspect_signature
 from django_pgbroker.models import DeadLetter, Job, JobPayload, Schedule
 from django_pgbroker.models.sizes import EstimatedSize
 from django_pgbroker.operations.schedules.occurrences import check_target
-from django_pgbroker.registry import registry
+from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.hidden_arguments import watch_text
 from django_pgbroker.runtime.payloads import load_arguments
 from django_pgbroker.runtime.redaction import redacting
@@ -89,7 +90,15 @@ def _check_job(name: str, version: int, text: str, tenant: str) -> list[tuple[st
     except Exception as error:  # Upcasters and storages can raise anything.
         reason = str(error) if isinstance(error, PgbrokerError) else f"{type(error).__name__}: {error}"
         return [("error", f"Version {version}: {abridge(redact(reason), 400)}")]
-    return [("warning", message) for message in job_type.types.find_mismatches(arguments)]
+    warnings = [*job_type.types.find_mismatches(arguments), *_list_left_to_decorator(job_type, arguments)]
+    return [("warning", message) for message in warnings]
+
+
+def _list_left_to_decorator(job_type: JobType, arguments: Mapping[str, object]) -> Iterator[str]:
+    if job_type.signature.is_wrapped:
+        for name, each in inspect_signature(job_type.handler).parameters.items():
+            if each.default is each.empty and name in job_type.signature.names and name not in arguments:
+                yield f"The argument {name!r} is missing, so the job fails unless its decorator supplies it."
 
 
 def _read_jobs(alias: str, dead_letters: bool) -> Iterator[tuple[int, str, int, str, str]]:
