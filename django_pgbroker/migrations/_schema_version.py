@@ -5,7 +5,7 @@ from pathlib import Path
 
 from django.db.backends.base.schema import BaseDatabaseSchemaEditor
 
-from django_pgbroker.operations.setup.installation import read_schema_comment
+from django_pgbroker.operations.setup.installation import read_migration_state, read_schema_comment
 
 _PREFIX = "django_pgbroker migration "
 
@@ -27,8 +27,9 @@ def read_version(alias: str) -> int | None:
 
 
 def is_behind(alias: str) -> bool:
-    """Return whether the schema is known to lack some of this code's migrations."""
-    return (version := read_version(alias)) is not None and version < _find_latest()
+    """Return whether the schema lacks some of this code's migrations."""
+    version = read_version(alias)
+    return bool(read_migration_state(alias).missing) if version is None else version < _find_latest()
 
 
 def list_newer_versions(alias: str) -> range:

@@ -99,7 +99,7 @@ def find_unsafe_code(text):
 #: The allowed uses. They load names from the project's settings or from the program, never from the database.
 ALLOWED_USES = {
     "in_process/servers.py": {"import_module"},  # Only uwsgidecorators.
-    "lazy.py": {"import_module", "import_string"},  # a path in the package's own source
+    "lazy.py": {"import_string"},  # a path in the package's own source
     "jobs.py": {"import_string"},  # the same
     "operations/declared_job.py": {"import_string"},  # the same
     "service/checks.py": {"import_module"},  # the package itself

@@ -38,6 +38,7 @@ BUILDING = f"{WAITING} and query ^@ 'create unique index concurrently'"
 def history(database):
     database.migrate(BEFORE)
     with database.connect() as connection:
+        ensure_partitions(Gateway(connection), "week", days_ahead=7)  # As that release would have.
         connection.execute(INSERT.format(1, 20_000))
     return database
 

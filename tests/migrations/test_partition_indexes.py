@@ -6,6 +6,8 @@ import psycopg
 import pytest
 from django.db import OperationalError
 
+from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.partitions import ensure_partitions
 from tests.maintenance.waiting import wait_until
 from tests.migrations.conftest import finish
 
@@ -35,6 +37,7 @@ POLLING = "select from pg_stat_activity where datname = current_database() and q
 def history(database):
     database.migrate(BEFORE)
     with database.connect() as connection:
+        ensure_partitions(Gateway(connection), "week", days_ahead=7)  # As that release would have.
         connection.execute(INSERT.format(1, 20_000))
     return database
 

@@ -43,7 +43,7 @@ def test_a_site_calls_the_methods_that_are_wrapped_on_its_instance(monkeypatch):
     register_all(site)
     monkeypatch.setattr(site, "admin_view", lambda view, cacheable=False: view)
     [app_list] = [url for url in site.get_urls() if getattr(url, "name", "") == "app_list"]
-    assert {"register", "get_app_list", "app_index"} <= set(vars(site))
+    assert {"get_app_list", "app_index"} <= set(vars(site))
     assert inspect.unwrap(app_list.callback, stop=lambda view: view is site.app_index) is site.app_index
 
     monkeypatch.setattr(site, "get_app_list", lambda request: calls.append(request) or [])

@@ -1,9 +1,11 @@
 """The private and undocumented parts of kombu and py-amqp that the Celery transport and the outbox use."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import amqp
 import pytest
+from botocore.exceptions import ClientError
 from kombu import Connection, Exchange, Queue
 from kombu.transport import redis
 
@@ -47,7 +49,8 @@ def test_sqs_channels_share_no_queue_urls_or_clients(monkeypatch):
 
 
 def test_sqs_creates_a_queue_through_the_overridden_method(monkeypatch):
-    client = SimpleNamespace(list_queues=lambda **_: {}, create_queue=lambda **_: {"QueueUrl": "new"})
+    refuse = Mock(side_effect=ClientError({"Error": {"Code": "AccessDenied"}}, "CreateQueue"))
+    client = SimpleNamespace(list_queues=lambda **_: {}, create_queue=refuse)
     monkeypatch.setattr(sqs._Channel, "new_sqs_client", lambda *args, **kwargs: client)
     with open_sqs() as connection, pytest.raises(DeliveryFailed):
         connection.channel().queue_declare("mail")

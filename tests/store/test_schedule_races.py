@@ -12,7 +12,7 @@ from django_pgbroker.domain.schedules.planning import plan_schedule
 from django_pgbroker.operations.schedules import scheduler
 from django_pgbroker.operations.schedules.occurrences import create_plain, prepare_occurrence
 from django_pgbroker.operations.schedules.scheduler import create_due_occurrences
-from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.gateway import CallerGateway, Gateway
 from django_pgbroker.store.schedules import occurrences as store
 from tests.fixtures.schedules import JOB, NOON
 from tests.maintenance.waiting import wait_until
@@ -212,9 +212,9 @@ def test_edit_waits_for_tick_and_sees_advanced_schedule(gateway, other_gateway, 
     assert schedules.state(due, "is_enabled", "next_run_at", "made_count") == (False, NOON + MINUTE, 1)
 
 
-def test_failure_is_not_recorded_for_schedule_advanced_elsewhere(gateway, other_gateway, schedules, due):
+def test_failure_is_not_recorded_for_schedule_advanced_elsewhere(other_gateway, schedules, due):
     store.advance_schedules(other_gateway, [store.Advance(due, NOON, NOON + MINUTE, NOON, 1, 0, 0, 0)])
-    assert store.fail_schedules(gateway, [(due, "too late")]) == {}
+    assert store.fail_schedules(CallerGateway("default"), [(due, "too late")]) == {}
     assert schedules.state(due, "failures", "wake_at") == (0, NOON + MINUTE)
 
 

@@ -121,10 +121,10 @@ class JobDetail:
         return self._find_wait(OutcomeCause.NO_CONNECTION, WAITING_FOR_CONNECTION)
 
     def _find_wait(self, cause: OutcomeCause, prefix: str) -> str | None:
-        """The cause outlasts later attempts, so the last execution has to match too."""
+        """The cause can be missing, and outlasts later attempts, so the last execution has to match too."""
         last = self.executions[0] if self.executions else None
         reason = (last.reason or "") if last and last.outcome == Outcome.SNOOZED else ""
-        is_waiting = self.is_live and self.state is not JobState.RUNNING and self.job.snooze_cause == cause
+        is_waiting = self.is_live and self.state is not JobState.RUNNING and self.job.snooze_cause in (cause, None)
         return reason.removeprefix(prefix) if is_waiting and reason.startswith(prefix) else None
 
     @property
