@@ -44,7 +44,8 @@ def check_queues(gateway: Gateway, queues: Sequence[tuple[int, str, str]]) -> li
 
 def join_wake_groups(
     gateway: Gateway, worker_id: int, registration: str | None, group_ids: Iterable[int]
-) -> dict[int, tuple[int, ...]]:
-    """Replace a worker's groups. Return the workers of its old and new groups, or nothing if its row is locked."""
+) -> dict[int, tuple[int, ...]] | None:
+    """Replace a worker's groups. Return the workers of its old and new groups, or ``None`` if its row is locked."""
     params = {"worker_id": worker_id, "registration": registration, "group_ids": array_of_integers(group_ids)}
-    return {group_id: tuple(members) for group_id, members in gateway.fetch("join_wake_groups", params)}
+    rows = gateway.fetch("join_wake_groups", params)
+    return {group_id: tuple(members) for group_id, members in rows if group_id is not None} if rows else None

@@ -58,7 +58,8 @@ order by position;
 -- name: join_wake_groups
 -- purpose: record a worker's wake groups, and list the workers of each group that it joins or leaves
 -- params:  worker_id bigint, registration text, group_ids bigint[]
--- returns: a group's ID and the IDs of its workers; no rows if the worker's row is missing or locked
+-- returns: a group's ID (null if there are none) and the IDs of its workers; no rows if the worker's row is missing
+--          or locked
 -- locks:   the worker's row, skipped if it is locked
 -- index:   worker_pkey, worker_live
 -- The IDs must fit in a notification. Any further workers respond to every job.
@@ -80,4 +81,5 @@ live as materialized (
     select id, %(group_ids)s::bigint[] from locked
 )
 select group_id, array(select id from live where group_id = any (wake_groups) order by id limit 600)
-from (select distinct unnest(wake_groups || %(group_ids)s::bigint[]) as group_id from locked) as changed;
+from locked
+left join lateral (select distinct unnest(wake_groups || %(group_ids)s::bigint[]) as group_id) as changed on true;

@@ -42,6 +42,7 @@ def test_groups_have_the_live_workers_that_joined_them(gateway, rows):
         join_wake_groups(gateway, worker, None, [1, 2])
     assert join_wake_groups(gateway, second, None, [2, 3]) == {2: (first, second), 3: (second,)}
     assert join_wake_groups(gateway, second, None, []) == {2: (first,), 3: ()}
+    assert join_wake_groups(gateway, second, None, []) == {}
 
 
 def test_workers_that_join_at_once_do_not_wait_and_find_each_other_next_time(gateway, other_gateway, rows):
@@ -49,7 +50,7 @@ def test_workers_that_join_at_once_do_not_wait_and_find_each_other_next_time(gat
     with other_gateway.transaction():
         assert join_wake_groups(other_gateway, first, None, [1]) == {1: (first,)}
         assert join_wake_groups(gateway, second, None, [1]) == {1: (second,)}
-        assert join_wake_groups(gateway, first, None, [1]) == {}
+        assert join_wake_groups(gateway, first, None, [1]) is None
     assert join_wake_groups(gateway, first, None, [1]) == {1: (first, second)}
 
 

@@ -9,6 +9,7 @@ import pytest
 from django_pgbroker import Concurrency, Constant, RateLimit, chain
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from django_pgbroker.runtime.db.notifier import flush_notifications
+from django_pgbroker.store.waking import join_wake_groups
 from django_pgbroker.worker import worker as worker_module
 from django_pgbroker.worker.cycle import run_cycle_safely
 from django_pgbroker.worker.fetching import bounds, poller
@@ -138,16 +139,36 @@ def test_a_worker_that_stops_leaves_the_rotation(work, fleet):
     assert run_one_by_one(work, 4) == [2, 2]
 
 
-def test_workers_agree_again_after_losing_their_listeners(work, fleet, rows):
+def test_a_worker_leaves_the_rotation_although_a_heartbeat_has_locked_its_row(work, fleet, gateway, monkeypatch):
+    def join_while_locked(*arguments):
+        monkeypatch.setattr(coordinator, "join_wake_groups", join_wake_groups)
+        with gateway.transaction():
+            gateway.connection.execute("select from pgbroker.worker for no key update")
+            return join_wake_groups(*arguments)
+
+    first, *others = fleet(2, 2, 2)
+    monkeypatch.setattr(coordinator, "join_wake_groups", join_while_locked)
+    first.drain()
+    wait_for_group(others)
+    assert run_one_by_one(work, 4) == [2, 2]
+
+
+def test_workers_agree_again_after_losing_their_listeners(work, fleet, rows, monkeypatch):
+    def record(self, payload):
+        on_message(self, payload)
+        if payload is None:
+            subscribed.add(self)
+
+    on_message, subscribed = coordinator.Coordinator.on_message, set()
+    monkeypatch.setattr(coordinator.Coordinator, "on_message", record)
     workers = fleet(2, 2)
     run_one_by_one(work, 1)
-    before = [member_of(each).rotation.members for each in workers]
+    subscribed.clear()
     rows.run(
-        "select pg_terminate_backend(pid, 30000) from pg_stat_activity"
+        "select pg_terminate_backend(pid) from pg_stat_activity"
         " where datname = current_database() and starts_with(application_name, 'pgbroker listener')"
     )
-    for running, members in zip(workers, before, strict=True):
-        wait_until(lambda running=running, members=members: member_of(running).rotation.members is not members, "reset")
+    wait_until(lambda: len(subscribed) == 2, "both listen again")
     wait_for_group(workers)
     assert len(run_one_by_one(work, 6)) == 2
 

@@ -111,8 +111,9 @@ class Listener(SharedConnection):
         is_readable = True
         while not self._stopped.is_set():
             with super().borrow() as gateway:
-                for channel in self._receivers.keys() - self._channels:
-                    self._subscribe(gateway, channel)
+                for channel in self._receivers:  # In order, so that each can rely on the earlier ones.
+                    if channel not in self._channels:
+                        self._subscribe(gateway, channel)
                 pgconn = gateway.connection.pgconn
                 pgconn.consume_input()
                 while notify := pgconn.notifies():

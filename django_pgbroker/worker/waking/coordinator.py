@@ -42,8 +42,6 @@ class Coordinator:
             listener.listen(CHANNEL, self.on_message)
 
     def on_notification(self, queue: str | None) -> None:
-        if queue is None:
-            self.member.rotation.reset({})  # It has missed notifications, so it has to join again.
         if assignments := self.member.rotation.notify(queue, time.monotonic()):
             self._deliver(assignments)
         else:
@@ -53,7 +51,7 @@ class Coordinator:
         if payload is None:
             listener = self._session.connections.listener
             self._can_join = listener is not None and not listener.is_pooled
-            self.member.rotation.reset({})
+            self.member.rotation.reset({})  # It has missed notifications, so it has to join again.
             self._inbox.put(Wake(polls=False))
         elif message := Message.parse(payload):
             self._deliver(self.member.rotation.receive(message, time.monotonic()))
@@ -82,12 +80,12 @@ class Coordinator:
             rotation.worker_id, self._has_changed, self._join_at = session.worker_id, True, -math.inf
         if not self._has_changed and all(group in rotation.members for group in member.groups.values()):
             self._backoff.reset()
-        elif time.monotonic() >= self._join_at:
+        elif is_leaving or time.monotonic() >= self._join_at:
             self._join_at = time.monotonic() + self._backoff.next_seconds()
             group_ids = [group.id for group in member.groups.values()]
             found = join_wake_groups(session.gateway, session.worker_id, session.registration, group_ids)
-            self._send([Message(Kind.MEMBERS, session.worker_id, *each) for each in found.items()])
-            self._has_changed = bool(group_ids) and not found
+            self._send([Message(Kind.MEMBERS, session.worker_id, *each) for each in (found or {}).items()])
+            self._has_changed = found is None
 
     def exchange(self, find_free_pools: Callable[[], Container[ExecutorKind]]) -> None:
         """Apply the messages that have arrived, and send those that are due."""
