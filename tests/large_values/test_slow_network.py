@@ -85,17 +85,21 @@ def short_limits(monkeypatch):
 
 @pytest.mark.expects_errors(*CONNECTION_ERRORS)
 @pytest.mark.parametrize("options", [{}, {"chunk": 1_000, "arguments": dict}], ids=["prefetch", "chunk"])
-def test_jobs_still_run_if_a_claim_is_too_large_for_the_network(declare, run_until_empty, monkeypatch, options):
-    def time_out(session, results, polls, *more):
+def test_jobs_still_run_if_a_claim_is_too_large_for_the_network(declare, start, monkeypatch, options):
+    def time_out(session, results, polls, dispatch, *more):
         if any(poll.batch > 100 for poll in polls):
+            dispatch()  # As during a real timeout, the jobs of the last claim run first.
+            wait_until(lambda: workers and not any(each.backlog_size for each in workers[0].worker._pools), "they run")
             raise psycopg.errors.QueryCanceled
-        return run_cycle_safely(session, results, polls, *more)
+        return run_cycle_safely(session, results, polls, dispatch, *more)
 
+    workers = []
     monkeypatch.setattr(worker_module, "run_cycle_safely", time_out)
     monkeypatch.setattr(fetcher.Fetcher, "_jobs_per_second", 100_000.0)
     declare("tests.work", **options)(lambda jobs=None: None).enqueue_many([{}] * 150)
 
-    run_until_empty()
+    workers.append(start(until_empty=True))
+    workers[0].join()
 
     assert ArchivedJob.objects.filter(state=JobState.COMPLETED, attempt=1).count() == 150
 
