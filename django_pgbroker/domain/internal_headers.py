@@ -17,8 +17,8 @@ SEQUENCE_HEADER = "pgbroker.sequence"
 #: Whether the job's priority is strict (1) or ages (0). Without it, only a Celery task's is.
 STRICT_HEADER = "pgbroker.strict"
 
-#: Marks a Celery task. Its value is 2. ``migrate`` converts the tasks of earlier releases that have 1.
-#: Middleware can see it, so it is not in ``INTERNAL_HEADERS``.
+#: Marks a Celery task. Its value is 2, or 1 if the sender didn't know the default queue's name.
+#: ``migrate`` converts such tasks. Middleware can see the header, so it is not in ``INTERNAL_HEADERS``.
 CELERY_HEADER = "pgbroker.celery"
 
 #: How a task of Django's Tasks framework was enqueued.

@@ -10,9 +10,8 @@ from psycopg.pq import TransactionStatus
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.runtime.db.django_connections import transaction_status
-from django_pgbroker.runtime.names import create_missing_queues, store_celery_name
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.names import find_celery_name
+from django_pgbroker.store.names import find_celery_name, set_celery_name
 
 #: The stored name, by ``own`` and ``DEFAULT_QUEUE``.
 _names: dict[tuple[str, str], str] = {}
@@ -21,17 +20,14 @@ _names: dict[tuple[str, str], str] = {}
 def declare_name(own: str, alias: str) -> None:
     """Store ``own``, unless another app was first."""
     settings = get_settings()
-    store_celery_name(CallerGateway(alias), own)
+    set_celery_name(CallerGateway(alias), settings.default_queue, own)
     if alias == settings.database_of(settings.default_queue):
         _names.pop((own, settings.default_queue), None)
         load_name(own)
 
 
-def load_name(own: str, *, may_store: bool = False) -> None:
-    """Read the name unless it is known. An error is left to the caller's own query.
-
-    A sender passes ``may_store``, so that no other app can later take the queue that its task is in.
-    """
+def load_name(own: str) -> None:
+    """Read the name unless it is known. An error is left to the caller's own query."""
     settings = get_settings()
     queue = settings.default_queue
     if (own, queue) in _names or settings.inline:
@@ -40,13 +36,12 @@ def load_name(own: str, *, may_store: bool = False) -> None:
     connection = gateway.connection
     if connection.vendor == "postgresql" and transaction_status(connection) != TransactionStatus.INERROR:
         with suppress(DatabaseError, InterfaceError):
-            name = find_celery_name(gateway, queue)
-            if may_store and not name:
-                create_missing_queues(gateway, [queue])
-                store_celery_name(gateway, own)
-                name = find_celery_name(gateway, queue)
-            if name:
+            if name := find_celery_name(gateway, queue):
                 _names[own, queue] = name
+
+
+def knows_name(own: str) -> bool:
+    return (own, get_settings().default_queue) in _names
 
 
 def find_separate_queue(name: str, own: str) -> str:

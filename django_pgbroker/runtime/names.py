@@ -76,11 +76,6 @@ def create_missing_queues(gateway: CallerGateway, queues: Iterable[str]) -> None
         _add(gateway, names)
 
 
-def store_celery_name(gateway: CallerGateway, name: str) -> None:
-    """Like ``create_missing_names()``, for Celery's name for the default queue."""
-    _add(gateway, Names(celery_names={get_settings().default_queue: name}))
-
-
 def insert_for_tenant[T](gateway: CallerGateway, tenant: str, insert: Callable[[], T | None]) -> T:
     """Return ``insert()``. If that is ``None``, the tenant is missing, so create it and insert again."""
     if (inserted := insert()) is None:

@@ -14,15 +14,11 @@ _LONG_LOCK_TIMEOUT_MILLISECONDS = 5000
 
 @dataclass(frozen=True)
 class Names:
-    """Names of queues, job types and tenants. ``queues`` maps each name to the ``ageing_seconds`` for a new queue.
-
-    ``celery_names`` maps a queue to Celery's name for it. The first such name stays.
-    """
+    """Names of queues, job types and tenants. ``queues`` maps each name to the ``ageing_seconds`` for a new queue."""
 
     queues: Mapping[str, int] = field(default_factory=dict)
     job_types: Collection[str] = ()
     tenants: Collection[str] = ()
-    celery_names: Mapping[str, str] = field(default_factory=dict)
 
     def __bool__(self) -> bool:
         return bool(self.queues or self.job_types or self.tenants)
@@ -51,8 +47,6 @@ def add_names(gateway: CallerGateway | Gateway, names: Names) -> None:
             "tenants": sorted(names.tenants),
         },
     )
-    for queue, name in names.celery_names.items():
-        gateway.fetch("set_celery_name", {"queue": queue, "name": name})
 
 
 def add_names_with_ids(gateway: CallerGateway, kind: str, names: Mapping[int, str]) -> None:
@@ -94,6 +88,12 @@ def find_other_queues(gateway: Gateway, known_ids: Iterable[int]) -> dict[str, i
 def find_job_type_ids(gateway: Gateway, names: Iterable[str]) -> dict[str, int]:
     """Map job type names to IDs. Unknown names are left out."""
     return dict(gateway.fetch("find_job_type_ids", {"names": array_of_texts(names)}))
+
+
+def set_celery_name(gateway: CallerGateway, queue: str, name: str) -> None:
+    """Store Celery's name for a queue, unless it has one."""
+    with gateway.all_or_nothing(read_committed=True):
+        gateway.fetch("set_celery_name", {"queue": queue, "name": name})
 
 
 def find_celery_name(gateway: CallerGateway, queue: str) -> str | None:

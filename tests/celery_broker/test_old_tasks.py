@@ -3,7 +3,7 @@
 import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import closing, contextmanager
 from unittest.mock import Mock
 
 import pytest
@@ -194,23 +194,21 @@ def test_each_app_converts_its_default_queue_with_its_own_settings(app, send_old
     assert count_warnings(caplog) == 0
 
 
-@pytest.mark.parametrize("block", [nullcontext, transaction.atomic])
-def test_the_first_sender_keeps_the_default_queue(app, echo, block):
+@pytest.mark.parametrize(("first", "queue"), [("green", "default"), ("blue", "green")])
+def test_a_task_that_is_sent_before_any_app_has_migrated_ends_up_in_its_apps_queue(app, echo, first, queue):
     run_sql("update pgbroker.queue set celery_name = null")
     default_queue._names.clear()
-    become(app, "green")
-    with block():
-        ids = [job_of(echo.delay()).id]
-        with closing(open_gateway("default", "test").connection) as other:  # It is committed, and nobody waits for it.
-            assert other.execute("select celery_name from pgbroker.queue for no key update nowait").fetchall() == [
-                ("green",)
-            ]
+    become(app, "green", "redis")
+    with other_transaction("select from pgbroker.queue for no key update"), transaction.atomic():
+        early = job_of(echo.apply_async(priority=3)).id
+    assert not Queue.objects.exclude(celery_name=None).exists()
 
-    become(app, "blue")
-    declare_names("default")
-    ids += [job_of(echo.apply_async(queue=name)).id for name in ("green", "blue")]
+    for name in (first, "green"):
+        become(app, name, "redis")
+        migrate()
+    late = job_of(echo.apply_async(priority=3)).id
 
-    assert queues_of(*ids) == ["default", "default", "blue"]
+    assert (queues_of(early, late), lead_of(early)) == ([queue, queue], lead_of(late))
     assert {each["pgbroker.celery"] for each in JobPayload.objects.values_list("headers", flat=True)} == {2}
 
 

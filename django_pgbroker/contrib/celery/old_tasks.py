@@ -1,6 +1,7 @@
 """In ``migrate``, give the tasks of 0.4.0 the queue and the order that they would get today.
 
 That release stored two of Celery's queues in the default queue, let priorities age, and ran the highest number first.
+A task that was sent before any app had run ``migrate`` or a worker can be in the wrong queue too.
 """
 
 import json
@@ -47,8 +48,8 @@ def convert_old_tasks(alias: str) -> None:
     if left:
         telemetry.warning(
             "celery.tasks_not_converted",
-            f"Could not convert {counted(left.total(), 'Celery task')} of an earlier release, so no worker may take "
-            f"them. Run `manage.py migrate` again when they are no longer {' or '.join(left)}.",
+            f"Could not convert {counted(left.total(), 'Celery task')}, which may be in another app's queue. Before "
+            f"you start workers, run `manage.py migrate` again when they are no longer {' or '.join(left)}.",
             database=alias,
         )
 

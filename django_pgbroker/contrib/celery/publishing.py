@@ -31,6 +31,7 @@ from django_pgbroker.operations.enqueue.pipeline import run_pipeline
 from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_options
 from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.db.second_connections import NoSecondConnection
+from django_pgbroker.runtime.default_queue import knows_name
 from django_pgbroker.runtime.django_internals import atomic_blocks, is_test_case_block
 from django_pgbroker.runtime.running_job import running_claim
 
@@ -141,13 +142,14 @@ def _choose_queue(celery_queue: str, job_type: JobType) -> str | None:
 
 
 def _enqueue(message: TaskMessage) -> None:
-    load_default_name(may_store=True)
+    load_default_name()
     job = prepare_task(message)
     run_pipeline([job], is_project_call=True)
     remember_until_commit(message.task_id, job.using)
 
 
 def prepare_task(message: TaskMessage, using: str | None = None, **overrides: Any) -> NewJob:
+    headers = {CELERY_HEADER: 2 if knows_name(own_queue()) else 1}  # First, because another thread may load the name.
     job_type = find_job_type(message.task_name)
     given: dict[str, Any] = {
         "queue": _choose_queue(message.queue, job_type),
@@ -156,7 +158,6 @@ def prepare_task(message: TaskMessage, using: str | None = None, **overrides: An
         **overrides,
     }
     options = JobOptions(**given) if any(given.values()) else NO_OPTIONS
-    headers = {CELERY_HEADER: 2}
     if get_settings().default_priority and not message.priority:
         headers[STRICT_HEADER] = 0
     job = prepare_job(job_type, message.to_arguments(), options, using, own_headers=headers)

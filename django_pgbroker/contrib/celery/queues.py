@@ -17,9 +17,9 @@ def declare_default_name(alias: str) -> None:
     default_queue.declare_name(queue_name(get_app().conf.task_default_queue), alias)
 
 
-def load_default_name(app: Any = None, *, may_store: bool = False) -> None:
+def load_default_name(app: Any = None) -> None:
     """Call this before ``find_job_queue()``, where a query is allowed."""
-    default_queue.load_name(own_queue(app), may_store=may_store)
+    default_queue.load_name(own_queue(app))
 
 
 def find_job_queue(celery_queue: str, app: Any = None) -> str:

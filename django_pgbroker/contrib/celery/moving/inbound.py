@@ -59,7 +59,7 @@ def move_in(move: Move, broker: Destination, *, takes_unacked: bool) -> None:
 
 def _move_batch(move: Move, source: Source, batch: Sequence[Held]) -> None:
     by_database: dict[str, dict[Held, _Task]] = defaultdict(dict)
-    load_default_name(may_store=True)
+    load_default_name()
     for held in batch:
         subject = "A message"
         try:
