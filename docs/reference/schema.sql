@@ -33,7 +33,7 @@ CREATE FUNCTION pgbroker.clock()
  STABLE PARALLEL SAFE
 AS $function$ select statement_timestamp() $function$;
 REVOKE ALL ON FUNCTION pgbroker.clock() FROM PUBLIC;
-COMMENT ON FUNCTION pgbroker.clock() IS 'django_pgbroker migration 41';
+COMMENT ON FUNCTION pgbroker.clock() IS 'django_pgbroker migration 42';
 
 -- One row for each unfinished job, with its state and lease. This is the most frequently written table.
 CREATE TABLE pgbroker.job (
@@ -1062,6 +1062,8 @@ CREATE FUNCTION pgbroker.insert_keyed_job_v1(options json, arguments jsonb, head
  LANGUAGE plpgsql
  SET enable_seqscan TO 'off'
 AS $function$
+declare
+    former_id uuid;
 begin
     is_duplicate := true;
     select job_id, request into holder_id, holder_request from pgbroker.job_key where id = key_id and (
@@ -1096,6 +1098,11 @@ begin
         end if;
     end if;
     is_duplicate := false;
+    foreach former_id in array coalesce((options ->> 'former_keys')::uuid[], '{}') loop
+        if exists (select from pgbroker.job_key where id = former_id) then
+            return;
+        end if;
+    end loop;
     holder_id := pgbroker.insert_job_v1(options, arguments, headers);
     update pgbroker.job_key
     set job_id = holder_id, request = new_request, held_until = pgbroker.clock() + make_interval(secs => period),

@@ -273,4 +273,4 @@ def test_the_key_of_integers_and_strings_skips_the_general_rules(declare, monkey
     key = rule.key_of("acme", {"number": 1, "name": "é"})
 
     expected = blake2b(b'acme\0tests.flat\0{"name":"\\u00e9","number":1}', digest_size=16).hexdigest()
-    assert (key.id, key.former) == (expected, ())
+    assert (key.id, key.former) == (expected, (key.find_kept().id,))

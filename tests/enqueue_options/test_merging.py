@@ -1,5 +1,6 @@
 """Merging a duplicate into an existing job applies the newer call's options, or warns that they had no effect."""
 
+import contextvars
 from datetime import timedelta
 
 import pytest
@@ -19,6 +20,7 @@ from django_pgbroker import (
     jobs_for,
 )
 from django_pgbroker.models import Job, JobPayload
+from django_pgbroker.store.limits.deduplication import PrunePosition, prune_keys
 from django_pgbroker.testing import freeze_clock, run_jobs
 from tests.enqueue_options.jobs import arguments_of, move_to
 from tests.maintenance.waiting import wait_until
@@ -151,6 +153,49 @@ def test_cancelled_running_job_frees_its_key_and_blocks_its_successor(make, gate
     assert (second.is_duplicate, second.status()) == (False, JobState.BLOCKED)
     job = Job.objects.get(id=second.id)
     assert job.available_at == job.created_at
+
+
+@pytest.mark.parametrize("unique", [True, Unique("{k}", period=600), Unique(on_conflict="raise")])
+@pytest.mark.parametrize("end", ["cancelled", "expired"])
+@pytest.mark.parametrize("is_pruned", [False, True])
+def test_no_job_starts_beside_a_cancelled_one_whose_next_job_is_gone(make, gateway, send, *, unique, end, is_pruned):
+    sync = make(unique=unique)
+    move_to(gateway, first := sync.enqueue(), "running")
+    first.cancel()
+    move_to(gateway, sync.enqueue(), end)
+    if is_pruned:
+        prune_keys(gateway, PrunePosition(), 10)
+
+    third, other = send([sync.s(), sync.s(k=2)])
+
+    assert (third.is_duplicate, third.status(), other.status()) == (False, JobState.BLOCKED, JobState.PENDING)
+
+
+def test_a_job_holds_its_key_again_if_its_next_run_is_cancelled(declare, broker_database):
+    @declare(unique=True)
+    def poll():
+        poll.using(delay=60).enqueue().cancel()
+        seen.append(contextvars.Context().run(poll.enqueue))
+
+    seen, first = [], poll.enqueue()
+    run_jobs()
+
+    assert seen == [first]
+    assert poll.enqueue().status() is JobState.PENDING
+
+
+def test_calls_at_once_store_one_next_job_after_the_first_was_cancelled(make, gateway, rows):
+    sync = make(**IGNORE)
+    move_to(gateway, first := sync.enqueue(), "running")
+    first.cancel()
+    sync.enqueue().cancel()
+
+    with in_thread(sync.enqueue) as (thread, results), transaction.atomic():
+        third = sync.enqueue()
+        thread.start()
+        wait_until(rows.has_lock_waiter, "the second call waits for the key")
+
+    assert (results, third.status()) == ([third], JobState.BLOCKED)
 
 
 @pytest.mark.parametrize("declared", [REPLACE, IGNORE], ids=["replace", "ignore"])

@@ -70,6 +70,7 @@ def _simplify_legacy(value: Any) -> Any:
     return value if isinstance(value, float | list | tuple) else identify(value)
 
 
+_KEPT = "kept"
 _UNCHANGED_TYPES = frozenset({int, str})
 _LEGACY_JSON = json.JSONEncoder(sort_keys=True, separators=(",", ":"), default=_simplify_legacy)
 
@@ -167,13 +168,12 @@ class JobKey(NamedTuple):
         """Return this key with a different action for a duplicate."""
         return self._replace(rule=self.rule._replace(on_conflict=action))
 
-    def list_kept(self) -> list["JobKey"]:
-        """Return the key that a started job keeps when a replacement takes this one, if the rule has replacements.
+    def find_kept(self) -> "JobKey":
+        """Return the key that a started job keeps when its next job takes this one.
 
-        With it, the next replacement still finds the job if the first one has been cancelled or has expired.
+        With it, a later call still finds the started job if the next one has been cancelled or has expired.
         """
-        is_replaced = self.rule.on_conflict == "replace" and self.rule.wait is None
-        return [JobKey(_hash(self.id, "kept"), KeyRule("skip"))] if is_replaced else []
+        return JobKey(_hash(self.id, _KEPT), KeyRule("skip"))
 
 
 class Deduplication(NamedTuple):
@@ -189,11 +189,10 @@ class Deduplication(NamedTuple):
     def key_of(self, tenant: str, arguments: Mapping[str, object]) -> JobKey:
         """Return the key of a job with these arguments."""
         texts = self._list_texts(arguments)
-        if len(texts) == len(self.names) == 1 and self.rule.on_conflict != "replace":
-            return JobKey(_hash(tenant, self.names[0], texts[0]), self.rule)
-        keys = [JobKey(_hash(tenant, name, each), self.rule) for name in self.names for each in texts]
-        others = (*keys[1:], *(kept for key in keys for kept in key.list_kept()))
-        return keys[0]._replace(former=tuple(each.id for each in others))
+        ids = [_hash(tenant, name, each) for name in self.names for each in texts]
+        if self.rule.wait is None:
+            ids += [_hash(each, _KEPT) for each in ids]
+        return JobKey(ids[0], self.rule, None, tuple(ids[1:]))
 
     def _list_texts(self, arguments: Mapping[str, object]) -> list[str]:
         if self.template is not None:

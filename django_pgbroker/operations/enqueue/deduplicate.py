@@ -298,7 +298,8 @@ class Deduplicator:
                 wait = max(held.held_for, 0) if status is None or not status.is_cancelled else 0
                 free.append(key._replace(rule=key.rule._replace(period=key.rule.period + wait)))
                 if target.job_id and status:
-                    self._taken |= {kept.id: (kept, target, job.spec.tenant) for kept in key.list_kept()}
+                    kept = key.find_kept()
+                    self._taken[kept.id] = kept, target, job.spec.tenant
                 return None, _delay(self._depend_on(job, target), wait)
             case Merge.NEW:
                 free.append(key)

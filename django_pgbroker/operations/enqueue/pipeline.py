@@ -242,9 +242,6 @@ def _try_one_statement(gateway: CallerGateway, job: NewJob) -> Stored | None:
     """Store a job that has a single key in one round trip. Return ``None`` if it needs the general path."""
     if len(job.keys) != 1:
         return None
-    [key] = job.keys
-    if key.request is None and may_be_held(gateway, key.former):
-        return None
     try:
         result = insert_keyed_job(gateway, job)
     except OperationalError as error:

@@ -75,7 +75,8 @@ end if
 -- fragment: insert_one_keyed_job
 -- The statements in the function pgbroker.insert_keyed_job_v1. If their expansion changes, add a migration.
 -- The first read takes no lock, so duplicates of a committed job never wait for each other. The upsert locks an existing row
--- without writing it, and the second read sees what the previous lock holder committed.
+-- without writing it, and the second read sees what the previous lock holder committed. Each former key is read
+-- alone, because a lookup of an array would be planned for every call.
 is_duplicate := true;
 select job_id, request into holder_id, holder_request from pgbroker.job_key where id = key_id and {{ is_key_held }};
 if found then
@@ -91,6 +92,11 @@ if not found then
     end if;
 end if;
 is_duplicate := false;
+foreach former_id in array coalesce((options ->> 'former_keys')::uuid[], '{}') loop
+    if exists (select from pgbroker.job_key where id = former_id) then
+        return;
+    end if;
+end loop;
 holder_id := pgbroker.insert_job_v1(options, arguments, headers);
 update pgbroker.job_key
 set job_id = holder_id, request = new_request, held_until = pgbroker.clock() + make_interval(secs => period),

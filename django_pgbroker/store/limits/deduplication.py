@@ -36,11 +36,12 @@ class PrunePosition(NamedTuple):
 def insert_keyed_job(gateway: CallerGateway, job: NewJob) -> tuple[Holder, bool] | None:
     """Insert a job that has one key, unless the key is held. Return the holder and whether the job is a duplicate.
 
-    Returns ``None`` if the queue, job type or tenant does not exist.
+    Returns ``None`` if the queue, job type or tenant does not exist, or if a job may hold a former key.
     """
     [key] = job.keys
+    spec = write_spec(job.spec, former_keys=None if key.request else _array_of_hashes(key.former))
     params = {
-        "spec": write_spec(job.spec), "arguments": job.arguments, "headers": job.headers,
+        "spec": spec, "arguments": job.arguments, "headers": job.headers,
         "key": key.id, "period": key.rule.period, "request": key.request,
     }  # fmt: skip
     [(job_id, request, is_duplicate)] = gateway.fetch_guarded("insert_keyed_job", params)
