@@ -14,12 +14,13 @@ tests/worker/workers.py tests/celery_recording/conftest.py tests/database_config
 tests/management/commands.py
 """
 
-#: These test the repository, the schema or internals, even where they import nothing private.
+#: These test the repository, the schema, removed second names or internals, even where they import nothing private.
 INTERNAL = """
 bench compatibility demo deploy dev_environment domain migrations private_names query_plans runtime store
 known_bugs/test_b052_unknown_handlers.py row_level_security/test_policy_plans.py test_architecture.py
 admin/test_translation.py connection_trouble
 test_lazy_loading.py test_links.py test_logging_docs.py test_reference.py test_requirements.py test_startup.py
+test_plain_names.py
 """
 
 #: These name a private file or function, read our SQL, or look for a connection that only sends heartbeats or listens.

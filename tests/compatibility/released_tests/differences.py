@@ -1,6 +1,6 @@
-"""The last release's wrong results that have been corrected, and its tests that expect them.
+"""The last release's behavior that was corrected or removed, and its tests that expect it.
 
-A listed test must fail. Don't list one for any other reason: repair the package instead.
+A listed test must fail, and the changelog must have the change. Don't list one for any other reason: repair the package instead.
 """
 
 ROLE_TEST = "worker_processes/test_at_most_once.py::test_a_handlers_session_does_not_keep_jobs_from_starting"
@@ -108,5 +108,75 @@ DIFFERENCES = {
     ],
     "A move took queues that the project doesn't name.": [
         "celery_broker/test_moving.py::test_redis_queues_are_found_but_those_of_others_stay",
+    ],
+    "The dashboard and pgbroker_status had their own words for a problem.": [
+        "admin/test_dashboard_errors.py::test_an_old_error_comes_back_if_it_fails_again",
+        "management/test_status.py::test_schedule_summary_in_text_and_json",
+    ],
+    "Attributes, events, columns and options had second names.": [
+        "admin/test_run_groups.py::test_list_progress_includes_unaggregated_deltas",
+        "known_bugs/test_naive_projects.py::test_schedules_run_and_support_every_action",
+        "management/test_groups.py::test_list_shows_progress_and_supports_filters",
+        "management/test_piped_headers.py::test_a_pipe_also_has_the_former_names",
+        "management/test_piped_headers.py::test_detail_pages_and_the_status_keep_their_former_lines",
+        "management/test_schedules.py::test_backfill_creates_each_past_occurrence_once",
+        "management/test_schedules.py::test_list_is_sorted_by_name_and_supports_filters",
+        "management/test_schedules.py::test_sync_reports_the_result_for_each_schedule",
+        "operations/job_actions/test_filters.py::test_background_action_reports_why_it_would_not_run",
+        "operations/test_group_progress.py::test_counts_that_lag_are_not_finished",
+        "operations/test_group_progress.py::test_is_complete_keeps_its_meaning_and_its_place_in_the_tuple",
+        "operations/test_schedule_overview.py::test_declared_and_stored_schedules_have_the_same_preview",
+        "operations/test_schedule_overview.py::test_preview_notes_daylight_saving_transitions",
+        "operations/test_schedule_overview.py::test_preview_of_finite_schedule_shows_only_existing_occurrences",
+        "operations/test_schedule_overview.py::test_preview_uses_database_clock_and_stores_nothing",
+        "operations/test_schedule_runs.py::test_backfill_creates_missed_occurrences_and_keeps_outage_details",
+        "operations/test_schedule_runs.py::test_backfill_creates_no_future_occurrences_after_clock_is_set_back",
+        "operations/test_schedule_runs.py::test_backfill_over_job_limit_is_rejected_with_suggested_range",
+        "operations/test_schedules.py::test_backfill_creates_each_missing_occurrence_once",
+        "operations/test_schedules.py::test_backfill_creates_run_groups_and_ignores_overlap",
+        "operations/test_schedules.py::test_backfill_leaves_due_occurrences_to_the_scheduler",
+        "operations/test_subclass_options.py::test_actions_on_schedules",
+        "outbox/test_outbox_webhooks.py::test_retries_outlast_a_day",
+        "worker/test_canvas.py::test_group_handle_returns_status_progress_and_results",
+        "worker/test_drain_and_stop.py::test_drain_command_finishes_running_jobs_and_claims_no_more",
+    ],
+    "A project's admin for Tenant silently replaced ours.": [
+        "admin/test_tenants.py::test_a_project_can_still_register_its_own_tenant_admin[False]",
+    ],
+    "loaddata warned of permission IDs in a fixture.": [
+        "management/test_fixture_ids.py::test_a_foreign_key_to_our_content_type_counts_too",
+        "management/test_fixture_ids.py::test_loaddata_names_our_permissions_that_a_fixture_grants_by_id",
+    ],
+    "Commands had their own parser, which recoded and shortened arguments.": [
+        "management/test_locale.py::test_a_process_with_an_ascii_locale_reads_and_prints_text_and_paths",
+        "management/test_locale.py::test_arguments_and_other_options_are_read_as_utf8",
+        "management/test_malicious_input.py::test_a_huge_argument_is_not_echoed",
+        "management/test_malicious_input.py::test_a_huge_value_of_a_subcommand_is_not_echoed[--limit]",
+    ],
+    "Rich was optional.": [
+        "management/test_status_watch.py::test_only_watch_requires_rich_and_suggests_installing_it",
+    ],
+    "Forwarding jobs of 0.3.0 were understood at run time. Migration 0041 converts them.": [
+        "multiple_databases/test_forwarding.py::test_a_unique_job_can_forward_its_own_next_run[None-True]",
+    ],
+    "A missing SQS queue wasn't created if the region came from AWS_REGION.": [
+        "outbox/test_outbox_mock_servers.py::test_with_only_aws_region_a_message_waits_until_its_queue_exists",
+    ],
+    "A decorator's source was parsed to guess the arguments that it supplies.": [
+        "worker/test_declarations.py::test_a_decorator_can_supply_or_consume_arguments",
+        "worker/test_declarations.py::test_any_names_are_accepted_without_the_source_of_the_decorator",
+        "worker/test_declarations.py::test_argument_forwarded_by_decorator_keeps_its_position",
+        "worker/test_declarations.py::test_the_other_arguments_are_still_checked[arguments0-consumes_context]",
+        "worker/test_declarations.py::test_the_other_arguments_are_still_checked[arguments0-passes_on]",
+        "worker/test_declarations.py::test_the_other_arguments_are_still_checked[arguments0-stacked]",
+        "worker/test_declarations.py::test_the_other_arguments_are_still_checked[arguments0-supplies_first]",
+        "worker/test_declarations.py::test_the_other_arguments_are_still_checked[arguments0-supplies_keyword]",
+        "worker/test_declarations.py::test_the_unique_key_is_the_same_whether_or_not_the_decorator_is_understood",
+        "worker/test_taken_arguments.py::test_a_default_is_used_if_the_function_needs_the_argument",
+        "worker/test_taken_arguments.py::test_a_required_argument_is_never_skipped",
+        "worker/test_taken_arguments.py::test_a_supplied_argument_has_no_position",
+        "worker/test_taken_arguments.py::test_a_taken_argument_keeps_its_position",
+        "worker/test_taken_arguments.py::test_a_value_that_is_made_from_another_argument_is_supplied",
+        "worker/test_taken_arguments.py::test_an_argument_that_may_have_a_default_has_a_position_if_the_call_needs_it",
     ],
 }
