@@ -1,6 +1,7 @@
 """The last release's behavior that was corrected or removed, and its tests that expect it.
 
-A listed test must fail, and the changelog must have the change. Don't list one for any other reason: repair the package instead.
+A listed test must fail, and the changelog must have the change.
+Don't list one for any other reason: repair the package instead.
 """
 
 ROLE_TEST = "worker_processes/test_at_most_once.py::test_a_handlers_session_does_not_keep_jobs_from_starting"
