@@ -23,10 +23,12 @@ test_lazy_loading.py test_links.py test_logging_docs.py test_reference.py test_r
 test_plain_names.py
 """
 
-#: These name a private file or function, read our SQL, or look for a connection that only sends heartbeats or listens.
+#: These name a private file, function or field, read our SQL, or look for a connection for heartbeats or LISTEN.
 #: The first can also hit a race in Celery's pool, which our own version of it avoids.
 INTERNAL_TESTS = """
 celery_worker/test_restarts.py::test_every_task_runs_once_wherever_a_restart_finds_it
+admin/test_dashboard_errors.py::test_an_old_error_comes_back_if_it_fails_again
+admin/test_dashboard_errors.py::test_the_count_follows_a_redrive_without_waiting_for_maintenance
 admin/test_action_pages.py::test_confirmation_page_makes_few_queries_and_no_unbounded_count
 typed_arguments/test_values.py::test_flat_arguments_have_the_same_text_on_both_paths
 known_bugs/test_unknown_handlers.py::test_package_never_evaluates_stored_text

@@ -7,6 +7,10 @@ Don't list one for any other reason: repair the package instead.
 ROLE_TEST = "worker_processes/test_at_most_once.py::test_a_handlers_session_does_not_keep_jobs_from_starting"
 BAD_INPUT_TEST = "operations/test_enqueue_functions.py::test_the_public_function_refuses_bad_input"
 INVALID_TEST = "known_bugs/test_invalid_json_values.py::test_invalid_argument_is_rejected_with_its_path_before_sql"
+ECHO_TEST = "management/test_malicious_input.py::test_a_huge_argument_is_not_echoed"
+WITHOUT_SUBCOMMANDS = (
+    "audit check doctor erase reaper redrive reencrypt reindex retention roles scheduler staging status worker"
+)
 
 DIFFERENCES = {
     "A job got the session of an earlier job. The middleware that reset it is removed.": [
@@ -110,8 +114,7 @@ DIFFERENCES = {
     "A move took queues that the project doesn't name.": [
         "celery_broker/test_moving.py::test_redis_queues_are_found_but_those_of_others_stay",
     ],
-    "The dashboard and pgbroker_status had their own words for a problem.": [
-        "admin/test_dashboard_errors.py::test_an_old_error_comes_back_if_it_fails_again",
+    "pgbroker_status had its own words for a problem.": [
         "management/test_status.py::test_schedule_summary_in_text_and_json",
     ],
     "Attributes, events, columns and options had second names.": [
@@ -151,7 +154,7 @@ DIFFERENCES = {
     "Commands had their own parser, which recoded and shortened arguments.": [
         "management/test_locale.py::test_a_process_with_an_ascii_locale_reads_and_prints_text_and_paths",
         "management/test_locale.py::test_arguments_and_other_options_are_read_as_utf8",
-        "management/test_malicious_input.py::test_a_huge_argument_is_not_echoed",
+        *(f"{ECHO_TEST}[pgbroker_{name}]" for name in WITHOUT_SUBCOMMANDS.split()),
         "management/test_malicious_input.py::test_a_huge_value_of_a_subcommand_is_not_echoed[--limit]",
     ],
     "Rich was optional.": [
