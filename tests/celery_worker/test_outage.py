@@ -5,6 +5,7 @@ from celery import chain
 from django.db import connection
 
 from django_pgbroker import JobState
+from tests.celery_broker.helpers import job_of
 from tests.celery_worker.workers import WAIT, final_state, processes_of
 from tests.maintenance.waiting import wait_until
 from tests.worker_processes.processes import SHORT_LEASE
@@ -21,11 +22,16 @@ def test_a_worker_outlasts_an_outage_that_is_longer_than_the_lease(app, server, 
     site.wait_for("step")
     processes = processes_of(worker)
 
-    connection.close()
+    # Stopping the server can take longer than a lease. So this task ends first, and a lock holds back its outcome.
+    job_id = job_of(finished_late).id
+    connection.cursor().execute(f"begin; select from pgbroker.job where id = {job_id} for no key update")
+    site.finish("finished late")
+    assert finished_late.get(**WAIT) == "finished late"
     server.command("stop")
-    for name in ("finished", "finished late", "retried", "step"):
+    connection.close()
+    for name in ("finished", "retried", "step"):
         site.finish(name)
-    assert (finished.get(**WAIT), finished_late.get(**WAIT)) == ("finished", "finished late")
+    assert finished.get(**WAIT) == "finished"
     site.wait_for("retried retries")
     # Another worker may get a task with acks_late once its lease has expired, so its process is killed then.
     wait_until(lambda: processes - processes_of(worker), "the leases expire")
