@@ -21,10 +21,11 @@ REQUIRED = "PGBROKER_REQUIRE_BROWSER"
 
 def find_program() -> str:
     """Return the path to Chromium. If it's missing, skip the test, or fail it if a browser is required."""
-    for name in ("chromium", "chromium-browser", "google-chrome"):
+    # The headless shell has the same engine. It doesn't build a browser window for each test, which halves the work.
+    for name in ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome"):
         if found := shutil.which(name):
             return found
-    reason = "there is no Chromium on this machine; install one (apt-get install chromium)"
+    reason = "there is no Chromium on this machine; install one (apt-get install chromium-headless-shell)"
     if os.environ.get(REQUIRED):
         pytest.fail(reason)
     pytest.skip(reason)
@@ -37,7 +38,7 @@ def chromium(site: str) -> Iterator[Browser]:
     with pytest.MonkeyPatch.context() as patch, sync_playwright() as playwright:
         patch.setenv("DJANGO_ALLOW_ASYNC_UNSAFE", "1")
         # Chromium's sandbox doesn't work in containers or as root. The tests open only their own pages.
-        browser = playwright.chromium.launch(executable_path=program, args=["--no-sandbox"])
+        browser = playwright.chromium.launch(executable_path=program, args=["--no-sandbox", "--disable-gpu"])
         yield browser
         browser.close()
 

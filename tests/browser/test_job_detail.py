@@ -54,7 +54,8 @@ def test_going_back_and_submitting_again_clones_once(page, dead):
 
     with suppress(Error):  # Chromium asks before it repeats the POST that opened the form.
         page.go_back()
-    page.wait_for_selector("#main-frame-error, [name=confirmed]")
+    # The headless shell's error page is empty, so it is recognized by its address.
+    page.wait_for_function("location.protocol == 'chrome-error:' || document.querySelector('[name=confirmed]')")
     page.reload()
     page.locator("[name=confirmed]").click()
 
