@@ -53,11 +53,12 @@ def test_a_projects_greenlet_only_runs_in_the_worker(site):
 
 
 @pytest.mark.oldest
-def test_warm_shutdowns_under_load_repeat_and_lose_no_task(site):
+@pytest.mark.parametrize(("tasks", "shutdowns"), [(800, 2), pytest.param(4000, 12, marks=pytest.mark.drill)])
+def test_warm_shutdowns_under_load_repeat_and_lose_no_task(site, tasks, shutdowns):
     with transaction.atomic():
-        for number in range(4000):
+        for number in range(tasks):
             site.send("note", f"task {number}", ignore_result=True)
-    for _ in range(12):
+    for _ in range(shutdowns):
         worker, goal = site.start("-c 4"), len(site.records) + 30
         wait_until(lambda goal=goal: len(site.records) > goal or not Job.objects.exists(), "it is busy")
         worker.send(signal.SIGTERM)

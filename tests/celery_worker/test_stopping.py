@@ -116,23 +116,26 @@ def test_tasks_that_were_offered_behind_a_slow_one_return_to_their_queue(site):
     assert sorted(int(each[4:]) for each in site.records if each.startswith("end ")) == list(range(400))
 
 
-def test_a_warm_shutdown_among_short_tasks_repeats_and_keeps_none(site):
+@pytest.mark.parametrize("goals", [(200, 500), pytest.param((250, 750, 1500), marks=pytest.mark.drill)], ids=str)
+def test_a_warm_shutdown_among_short_tasks_repeats_and_keeps_none(site, goals):
+    tasks = goals[-1]
     with transaction.atomic():
-        for number in range(1500):
+        for number in range(tasks):
             site.send("work_late" if number % 50 else "work", number, 0, ignore_result=True)
-    for goal in (250, 750, 1500):
+    for goal in goals:
         worker = site.start("-c 2")
         wait_until(lambda goal=goal: ArchivedJob.objects.count() >= goal, "it is busy")
         worker.send(signal.SIGTERM)
         assert worker.wait() == 0
         assert not Job.objects.exclude(state=JobState.PENDING, attempt=0).exists()
-    assert sorted(int(each[4:]) for each in site.records if each.startswith("end ")) == list(range(1500))
-    assert ArchivedJob.objects.filter(state=JobState.COMPLETED).count() == 1500
+    assert sorted(int(each[4:]) for each in site.records if each.startswith("end ")) == list(range(tasks))
+    assert ArchivedJob.objects.filter(state=JobState.COMPLETED).count() == tasks
 
 
 @pytest.mark.expects_errors("job.dead")
-def test_a_crash_leaves_at_most_one_task_per_slot_in_doubt(site):
-    tasks, kills, slots = 3000, 3, 4
+@pytest.mark.parametrize(("tasks", "kills"), [(600, 1), pytest.param(3000, 3, marks=pytest.mark.drill)])
+def test_a_crash_leaves_at_most_one_task_per_slot_in_doubt(site, tasks, kills):
+    slots = 4
     with transaction.atomic():
         for number in range(tasks):
             site.send("note", f"task {number}", ignore_result=True)

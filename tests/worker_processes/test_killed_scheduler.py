@@ -104,8 +104,9 @@ def test_kill_after_any_statement_creates_each_occurrence_once(schedules, due):
     assert last > 25
 
 
-def test_connection_cut_after_any_statement_loses_and_duplicates_nothing(schedules, due):
-    for last in count(1):
+@pytest.mark.parametrize("stride", [4, pytest.param(1, marks=pytest.mark.drill)])
+def test_connection_cut_after_any_statement_loses_and_duplicates_nothing(schedules, due, stride):
+    for last in count(1, stride):
         reset(schedules, due)
         schedules.rows.run("update pgbroker.schedule set failures = 0, failed_count = 0, failure = null")
         is_cut = []
