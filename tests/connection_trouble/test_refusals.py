@@ -41,6 +41,16 @@ WAITS = {
     "read_only": (False,     True,   False,     False),
 }  # fmt: skip
 
+#: CI runs each alias with one cause, and each cause with one or two aliases. The other combinations are drills.
+IN_CI = {
+    "login": ALIASES,
+    "dns": ["default"],
+    "timeout": ["jobs"],
+    "token": ["default", "other"],
+    "full": ["jobs"],
+    "read_only": ["default", "jobs"],
+}
+
 FAILED, RAN_ONCE = (1, JobState.DEAD), (1, JobState.COMPLETED)
 
 #: Each job has one attempt. The last two are Celery tasks, by queue.
@@ -160,8 +170,14 @@ def read_endings(site, handles):
     return {name: (site.records.count(name), each.status()) for name, each in handles.items()}
 
 
-@pytest.mark.parametrize("alias", ALIASES)
-@pytest.mark.parametrize("cause", WAITS)
+@pytest.mark.parametrize(
+    ("cause", "alias"),
+    [
+        pytest.param(cause, alias, marks=() if alias in IN_CI[cause] else pytest.mark.drill)
+        for cause in WAITS
+        for alias in ALIASES
+    ],
+)
 def test_runs_and_final_state(site, start, failing, send, *, cause, alias):
     start("ours", "theirs", slots=2)
 
@@ -410,8 +426,17 @@ def test_threads_that_never_query_leave_djangos_pool_alone(site, start, send, da
     assert read_endings(site, handles) == dict.fromkeys(handles, RAN_ONCE)
 
 
-@pytest.mark.parametrize("pool", ["prefork", "threads"])
-@pytest.mark.parametrize("action", ["retry as a new job", "replace", "send from async code"])
+@pytest.mark.parametrize(
+    ("pool", "action"),
+    [
+        ("prefork", "retry as a new job"),
+        ("threads", "replace"),
+        ("prefork", "send from async code"),
+        ("threads", "send from async code"),
+        pytest.param("threads", "retry as a new job", marks=pytest.mark.drill),
+        pytest.param("prefork", "replace", marks=pytest.mark.drill),
+    ],
+)
 def test_a_task_sends_on_the_connection_of_its_slot(site, start_workers, databases, pool, action):
     start_workers("theirs", pool=pool, slots=2, DATABASES={"default": databases["default"]})
     for name in "ab":

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.slow
 
 SETUPS = [
     "pgbouncer_transaction",
-    pytest.param("pool", marks=pytest.mark.oldest),  # Celery 5.5 treats the pool differently when it forks.
+    "pool",
     "pghistory",
     "pgbouncer_session",
     "server_side_binding",
@@ -22,8 +22,11 @@ SETUPS = [
     "silk",
     "debug_toolbar",
     "sqlcommenter",
-    pytest.param("pgpool", marks=pytest.mark.drill),
+    "pgpool",
 ]
+
+#: Tenants add a statement to each query, so CI runs each setup with them. It runs only these without them too.
+ALSO_WITHOUT_TENANTS = {"pgbouncer_transaction", "pool", "pghistory", "cachalot"}
 
 COUNT_JOBS = "from django_pgbroker.models import Job; print(f'{Job.objects.count()} jobs')"
 
@@ -38,9 +41,17 @@ from pgbroker.worker
 JOB_IDS = "select arguments ->> 'name', job_id from pgbroker.job_payload where arguments ->> 'name' is not null"
 
 
+def make_case(setup, has_tenants):
+    marks = [pytest.mark.oldest] if setup == "pool" else []  # Celery 5.5 treats the pool differently when it forks.
+    if setup == "pgpool" or not (has_tenants or setup in ALSO_WITHOUT_TENANTS):
+        marks.append(pytest.mark.drill)
+    return pytest.param(setup, has_tenants, marks=marks, id=f"{setup}-{'tenants' if has_tenants else 'no_tenants'}")
+
+
 @pytest.mark.expects_errors("job.dead")
-@pytest.mark.parametrize("has_tenants", [False, True], ids=["no_tenants", "tenants"])
-@pytest.mark.parametrize("setup", SETUPS)
+@pytest.mark.parametrize(
+    ("setup", "has_tenants"), [make_case(setup, each) for setup in SETUPS for each in (False, True)]
+)
 def test_enqueue_run_fail_redrive_and_purge(project):
     project.start_site()
     ignored = sorted(TRACKED) if project.bouncer else []

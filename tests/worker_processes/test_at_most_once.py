@@ -48,8 +48,14 @@ def outcomes(handle):
 SLOTS = 3
 
 
-@pytest.mark.parametrize("reclaimer", ["aware reclaimer", "unaware reclaimer"])
-@pytest.mark.parametrize("pool", ["threads", "children", "async"])
+@pytest.mark.parametrize(
+    ("pool", "reclaimer"),
+    [
+        *((pool, "aware reclaimer") for pool in ("threads", "children", "async")),
+        ("threads", "unaware reclaimer"),
+        *(pytest.param(pool, "unaware reclaimer", marks=pytest.mark.drill) for pool in ("children", "async")),
+    ],
+)
 @pytest.mark.expects_errors("job.dead")
 def test_a_crash_leaves_only_the_jobs_with_a_slot_in_doubt(  # noqa: PLR0917
     start, tracker, rows, gateway, tmp_path, monkeypatch, executor_jobs, pool, reclaimer
