@@ -86,16 +86,16 @@ def lock_and_find_holders(gateway: CallerGateway, keys: Iterable[tuple[JobKey, s
     """Lock keys, each given with its tenant, and return the holders of those that are held."""
     by_id = {key.id: (key, tenant) for key, tenant in keys}
     holders = _without_abandoned(gateway, lock_keys(gateway, by_id))
-    wanted = {
-        former: (key, tenant)
-        for key, tenant in by_id.values()
-        if key.request is None and key.id not in holders
-        for former in key.former
-    }
+    return holders | find_former_holders(gateway, (each for name, each in by_id.items() if name not in holders))
+
+
+def find_former_holders(gateway: CallerGateway, keys: Iterable[tuple[JobKey, str]]) -> dict[str, Holder]:
+    """Return the jobs that hold these unique or debounce keys under one of their former IDs."""
+    wanted = {former: (key, tenant) for key, tenant in keys if key.request is None for former in key.former}
     found = _without_abandoned(gateway, find_holders(gateway, wanted)) if wanted else {}
     calls = find_stored_calls(gateway, {holder.job_id for holder in found.values()})
     # A job that was deleted within its period cannot be compared, and counts as the same.
-    return holders | {
+    return {
         wanted[former][0].id: holder
         for former, holder in sorted(found.items(), key=lambda item: item[1].job_id)
         if holder.job_id not in calls or has_key(calls[holder.job_id], *wanted[former])
@@ -132,8 +132,9 @@ def update_older_keys(gateway: CallerGateway, job_type: JobType) -> None:
             # A storage outage must not keep a worker from starting.
             if call and FILE_KEY not in call.arguments:
                 key = compute_key(job_type, tenant, call.arguments, call.version)
-                rule = key.rule._replace(period=max(key.rule.period - age, 0))
-                wanted.setdefault(key.id, (key._replace(rule=rule), job_id, tenant))
+                period = max(key.rule.period - age, 0)
+                key = key.find_kept(period) if key.id in wanted else key._replace(rule=key.rule._replace(period=period))
+                wanted.setdefault(key.id, (key, job_id, tenant))
         try:
             _take_unless_held(gateway, wanted)
         except OperationalError as error:

@@ -212,6 +212,15 @@ def test_a_task_that_is_sent_before_any_app_has_migrated_ends_up_in_its_apps_que
     assert {each["pgbroker.celery"] for each in JobPayload.objects.values_list("headers", flat=True)} == {2}
 
 
+def test_a_task_for_another_apps_queue_named_default_reaches_it_after_migrate(app, echo):
+    run_sql("update pgbroker.queue set celery_name = null")
+    default_queue._names.clear()
+    job_id = job_of(echo.apply_async(queue="default")).id
+    become(app, "default")
+    migrate()
+    assert queues_of(job_id) == ["default"]
+
+
 @pytest.mark.parametrize(
     ("meanwhile", "expected"),
     [

@@ -15,7 +15,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from pydantic import BaseModel
 
-from django_pgbroker import Concurrency, Debounce, IdempotencyKeyReused, Unique
+from django_pgbroker import Concurrency, Debounce, IdempotencyKeyReused, JobState, Unique
 from django_pgbroker.domain.limits import deduplication
 from django_pgbroker.domain.limits.key_template import KeyTemplate
 from django_pgbroker.domain.typed.identity import write_flat_identity, write_identity
@@ -25,7 +25,7 @@ from django_pgbroker.operations.setup.installation import prepare_database
 from django_pgbroker.registry import registry
 from django_pgbroker.store.statement import expand
 from django_pgbroker.testing import run_jobs
-from tests.enqueue_options.jobs import arguments_of
+from tests.enqueue_options.jobs import arguments_of, move_to
 
 pytestmark = pytest.mark.usefixtures("broker_database")
 
@@ -259,6 +259,21 @@ def test_keys_follow_an_upcaster(declare, name):
     prepare_database("default")
     assert in_cents.using(idempotency_key=key).enqueue(500) == first
     assert Job.objects.count() == 2
+
+
+def test_a_running_job_gets_its_upcast_key_beside_its_next_job(declare, gateway):
+    options = {"unique": Unique("{name}", on_conflict="replace")}
+    old = declare("tests.sync", **options)(lambda name, number: None)
+    move_to(gateway, old.enqueue("A", 1), "running")
+    second = old.enqueue("A", 2)
+    registry.forget("tests.sync")
+    upcasters = {1: lambda given: given | {"name": given["name"].lower()}}
+    new = declare("tests.sync", version=2, upcasters=upcasters, **options)(lambda name, number: None)
+    prepare_database("default")
+
+    second.cancel()
+
+    assert new.enqueue("a", 3).status() is JobState.BLOCKED
 
 
 @given(st.dictionaries(st.text(), st.integers() | st.text()))

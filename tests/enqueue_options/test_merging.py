@@ -184,6 +184,38 @@ def test_a_job_holds_its_key_again_if_its_next_run_is_cancelled(declare, broker_
     assert poll.enqueue().status() is JobState.PENDING
 
 
+@pytest.mark.parametrize("declared", [REPLACE, IGNORE], ids=["replace", "ignore"])
+@pytest.mark.parametrize("end", ["cancel", "expiry"])
+def test_a_call_waits_for_the_running_job_if_its_next_job_ends_meanwhile(make, gateway, rows, *, declared, end):
+    sync = make(**declared)
+    move_to(gateway, first := sync.enqueue(), "running")
+    first.cancel()
+    second = sync.using(expires=3600).enqueue()
+
+    with in_thread(lambda: sync.enqueue(v=3)) as (thread, results), transaction.atomic():
+        if end == "cancel":
+            second.cancel()
+        else:
+            Job.objects.filter(id=second.id).update(expires_at="2000-01-01T00:00Z")
+        thread.start()
+        wait_until(rows.has_lock_waiter, "the call waits for the next job's row")
+
+    assert (results[0].is_duplicate, results[0].status()) == (False, JobState.BLOCKED)
+
+
+@pytest.mark.parametrize("state", ["running", "completed"])
+def test_the_period_goes_on_if_the_next_job_is_cancelled(make, clock, gateway, state):
+    sync = make(unique=Unique("{k}", period=600, on_conflict="replace"))
+    move_to(gateway, sync.enqueue(v=1), state)
+    clock.advance(10)
+    sync.enqueue(v=2).cancel()
+    clock.advance(10)
+
+    job = Job.objects.get(id=sync.enqueue(v=3).id)
+
+    assert job.available_at - job.created_at == timedelta(seconds=580)
+
+
 def test_calls_at_once_store_one_next_job_after_the_first_was_cancelled(make, gateway, rows):
     sync = make(**IGNORE)
     move_to(gateway, first := sync.enqueue(), "running")

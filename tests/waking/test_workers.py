@@ -141,14 +141,14 @@ def test_a_worker_that_stops_leaves_the_rotation(work, fleet):
 
 def test_a_worker_leaves_the_rotation_although_a_heartbeat_has_locked_its_row(work, fleet, gateway, monkeypatch):
     def join_while_locked(*arguments):
-        monkeypatch.setattr(coordinator, "join_wake_groups", join_wake_groups)
         with gateway.transaction():
-            gateway.connection.execute("select from pgbroker.worker for no key update")
+            gateway.connection.execute("select from pgbroker.worker where id = %s for no key update", [arguments[1]])
             return join_wake_groups(*arguments)
 
     first, *others = fleet(2, 2, 2)
-    monkeypatch.setattr(coordinator, "join_wake_groups", join_while_locked)
-    first.drain()
+    with monkeypatch.context() as patch:
+        patch.setattr(coordinator, "join_wake_groups", join_while_locked)
+        first.drain()
     wait_for_group(others)
     assert run_one_by_one(work, 4) == [2, 2]
 

@@ -100,7 +100,7 @@ def _plan(queue: str, priority: int, sent: TaskMessage) -> _Change | None:
         return None  # It belongs to another app's default queue, and is left to that app. Or an operator has moved it.
     routed = {*settings.routes.values(), *(each.queue for each in settings.tenants.values())}
     should_move = (
-        queue in {default} | ({name} - routed)
+        queue in {default} | ({name, f"celery.{name}"} - routed)
         and (settings.queues is None or target in settings.queues)
         and settings.database_of(target) == settings.database_of(queue)
     )

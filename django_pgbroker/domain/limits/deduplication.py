@@ -168,12 +168,12 @@ class JobKey(NamedTuple):
         """Return this key with a different action for a duplicate."""
         return self._replace(rule=self.rule._replace(on_conflict=action))
 
-    def find_kept(self) -> "JobKey":
-        """Return the key that a started job keeps when its next job takes this one.
+    def find_kept(self, period: float = 0) -> "JobKey":
+        """Return the key that a job keeps for the rest of its ``period`` when its next job takes this one.
 
-        With it, a later call still finds the started job if the next one has been cancelled or has expired.
+        With it, a later call still finds the job if the next one has been cancelled or has expired.
         """
-        return JobKey(_hash(self.id, _KEPT), KeyRule("skip"))
+        return JobKey(_hash(self.id, _KEPT), KeyRule("skip", period))
 
 
 class Deduplication(NamedTuple):

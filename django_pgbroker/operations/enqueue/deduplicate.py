@@ -29,7 +29,7 @@ from django_pgbroker.domain.limits.merging import (
 from django_pgbroker.domain.validation import TimeSpec
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target, TargetKind
 from django_pgbroker.domain.workflows.dependency_states import OnFailure
-from django_pgbroker.runtime.key_holders import has_key, is_same_request, lock_and_find_holders
+from django_pgbroker.runtime.key_holders import find_former_holders, has_key, is_same_request, lock_and_find_holders
 from django_pgbroker.runtime.names import create_missing_names
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits import deduplication
@@ -212,8 +212,21 @@ class Deduplicator:
         return Stored([id_of(target) for target in self._targets], frozenset(self._duplicates), queues)
 
     def _lock(self, keys: dict[str, tuple[JobKey, NewJob]]) -> None:
+        with_tenants = {name: (key, job.spec.tenant) for name, (key, job) in keys.items()}
+        holders = lock_and_find_holders(self._gateway, with_tenants.values())
+        self._hold(keys, holders)
+        # A next job may have been cancelled or have expired since, while the job that it followed goes on.
+        if ended := [with_tenants[name] for name in holders if self._has_ended(name)]:
+            self._hold(keys, find_former_holders(self._gateway, ended))
+
+    def _has_ended(self, name: str) -> bool:
+        if (held := self._held.get(name)) is None:
+            return True
+        status = held.target.status
+        return status is not None and not (status.can_run or status.is_running)
+
+    def _hold(self, keys: dict[str, tuple[JobKey, NewJob]], holders: dict[str, Holder]) -> None:
         gateway = self._gateway
-        holders = lock_and_find_holders(gateway, ((key, job.spec.tenant) for key, job in keys.values()))
         unique = {name: holder.job_id for name, holder in holders.items() if keys[name][0].request is None}
         statuses = self._read_statuses({job_id: keys[name][0] for name, job_id in unique.items()}) if unique else {}
         # The same arguments can mean something else in an older version.
@@ -297,8 +310,8 @@ class Deduplicator:
                 # The period of a cancelled job doesn't count.
                 wait = max(held.held_for, 0) if status is None or not status.is_cancelled else 0
                 free.append(key._replace(rule=key.rule._replace(period=key.rule.period + wait)))
-                if target.job_id and status:
-                    kept = key.find_kept()
+                if target.job_id:
+                    kept = key.find_kept(wait)
                     self._taken[kept.id] = kept, target, job.spec.tenant
                 return None, _delay(self._depend_on(job, target), wait)
             case Merge.NEW:

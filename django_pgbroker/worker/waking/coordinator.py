@@ -80,11 +80,14 @@ class Coordinator:
             rotation.worker_id, self._has_changed, self._join_at = session.worker_id, True, -math.inf
         if not self._has_changed and all(group in rotation.members for group in member.groups.values()):
             self._backoff.reset()
-        elif is_leaving or time.monotonic() >= self._join_at:
+        elif time.monotonic() >= self._join_at:
             self._join_at = time.monotonic() + self._backoff.next_seconds()
             group_ids = [group.id for group in member.groups.values()]
             found = join_wake_groups(session.gateway, session.worker_id, session.registration, group_ids)
-            self._send([Message(Kind.MEMBERS, session.worker_id, *each) for each in (found or {}).items()])
+            if found is not None:
+                self._send([Message(Kind.MEMBERS, session.worker_id, *each) for each in found.items()])
+            elif is_leaving:  # It may exit before its row is unlocked.
+                self._send([Message(Kind.GONE, session.worker_id)])
             self._has_changed = found is None
 
     def exchange(self, find_free_pools: Callable[[], Container[ExecutorKind]]) -> None:

@@ -17,7 +17,7 @@ from django_pgbroker.worker.waking.role import State
 class Kind(StrEnum):
     #: The ``numbers`` are now the IDs of the group's workers.
     MEMBERS = auto()
-    #: The worker has failed to respond. If it is alive, it joins again.
+    #: The worker has failed to respond, or is leaving. If it still claims jobs, it joins again.
     GONE = auto()
     #: The worker's pool has no free slot, or has one again. The subject is the pool.
     FULL = auto()
