@@ -64,10 +64,9 @@ def _json_array(items: Iterable[str]) -> str:
 
 
 @lru_cache(maxsize=256)
-def write_spec(spec: JobSpec, **more: str | None) -> str:
+def write_spec(spec: JobSpec) -> str:
     """Return the JSON text of a ``pgbroker.job_spec``."""
     values = spec._asdict()
-    values |= more
     values["start_in"], values["start_at"] = values.pop("available")
     values["expire_in"], values["expire_at"] = values.pop("expires")
     values["finish_in"], values["finish_at"] = values.pop("deadline")

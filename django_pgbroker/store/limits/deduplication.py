@@ -39,7 +39,9 @@ def insert_keyed_job(gateway: CallerGateway, job: NewJob) -> tuple[Holder, bool]
     Returns ``None`` if the queue, job type or tenant does not exist, or if a job may hold a former key.
     """
     [key] = job.keys
-    spec = write_spec(job.spec, former_keys=None if key.request else _array_of_hashes(key.former))
+    spec = write_spec(job.spec)
+    if key.former and not key.request:  # These differ for each job, so they are added to the cached text.
+        spec = f'{spec[:-1]},"former_keys":"{_array_of_hashes(key.former)}"}}'
     params = {
         "spec": spec, "arguments": job.arguments, "headers": job.headers,
         "key": key.id, "period": key.rule.period, "request": key.request,
