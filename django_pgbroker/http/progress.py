@@ -150,4 +150,4 @@ def _read_group(token: Token) -> tuple[str, Progress | None]:
     reported = Progress(counts.finished, counts.members) if counts.members or counts.is_finished else None
     if state is GroupState.OPEN:
         return "running" if counts.finished else "waiting", reported
-    return "completed" if state is GroupState.COMPLETED else "failed", reported
+    return state.label, reported

@@ -201,7 +201,7 @@ class InlineGateway(CallerGateway):
     def _sql_find_run_groups(self, *, name: str | None, tenant: str | None, **params: Any) -> list[Row]:
         candidates = list_nodes() if name else [_find(Group, params["id"])]
         return [
-            (each.id, each.spec.name, each.spec.tenant, each.counters.state, _is_sealed(each))
+            (each.id, each.spec.name, each.spec.tenant, each.counters.state, _is_sealed(each), False)
             for each in candidates
             if isinstance(each, Group) and name in (None, each.spec.name) and tenant in (None, each.spec.tenant)
         ]

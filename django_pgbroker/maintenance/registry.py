@@ -15,6 +15,7 @@ from django_pgbroker.maintenance.tables import Partitioner, Reindexer
 from django_pgbroker.maintenance.waiting_jobs import Expirer, Promoter, UnknownTypeParker
 from django_pgbroker.maintenance.workers import FrozenSessionTerminator, WorkerMonitor
 from django_pgbroker.maintenance.workflows import (
+    DeadlineStarter,
     DeferredDependencyResolver,
     DependencyUpdater,
     GroupAggregator,
@@ -30,6 +31,7 @@ SCHEDULER_TASKS: tuple[type[MaintenanceTask], ...] = (
     QueueResumer,
     GroupAggregator,
     DependencyUpdater,
+    DeadlineStarter,
     DeferredDependencyResolver,
     SignalSweeper,
     ScheduleRetrier,
@@ -74,6 +76,7 @@ ALL_TASKS: tuple[type[MaintenanceTask], ...] = tuple(dict.fromkeys(SCHEDULER_TAS
 FOLLOW_UP_TASKS: tuple[type[MaintenanceTask], ...] = (
     GroupAggregator,
     DependencyUpdater,
+    DeadlineStarter,
     DeferredDependencyResolver,
     SignalSweeper,
     Reclaimer,

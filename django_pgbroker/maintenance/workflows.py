@@ -9,6 +9,7 @@ from django_pgbroker.domain.workflows.dependency_states import AtDeadline
 from django_pgbroker.maintenance.base import OnDemandTask, TickResult
 from django_pgbroker.runtime.hold_logging import report_held
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.workflows.deadlines import start_deadlines
 from django_pgbroker.store.workflows.dependencies import (
     FoundParent,
     ResolvableEdge,
@@ -34,6 +35,7 @@ from django_pgbroker.store.workflows.run_groups import (
     cancel_waiting_members,
     find_uncounted_groups,
     lock_overdue_groups,
+    mark_cancelled,
     require_all_members,
     seal_run_groups,
 )
@@ -85,6 +87,25 @@ class DependencyUpdater(OnDemandTask):
             woken_queues=result.woken_queues,
             reports=(report_held(gateway, result.holds),),
         )
+
+
+class DeadlineStarter(OnDemandTask):
+    """Start the relative deadlines of dependencies whose job no longer waits for its other dependencies.
+
+    Ticks cycle through all unstarted deadlines, so one can start late, but never early.
+    """
+
+    name = "deadlines"
+    interval_seconds = 1.0
+    is_routine = True
+
+    def __init__(self) -> None:
+        self._after = 0
+
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
+        """Check up to ``batch`` edges."""
+        edges, self._after = start_deadlines(gateway, self._after, batch)
+        return TickResult(edges, has_more=bool(edges and self._after))
 
 
 class GroupAggregator(OnDemandTask):
@@ -152,6 +173,7 @@ def _cancel_members(gateway: Gateway, group: OverdueGroup, reason: str, batch: i
     group_ids = find_nested_groups(gateway, group.id, _MAX_NESTED)
     # Update all groups first, because cancelling a member also cancels its dependents in any of them.
     seal_run_groups(gateway, set(group_ids) - {group.id}, reason=f"cancelled by pgbroker: {reason}", is_cancel=True)
+    mark_cancelled(gateway, group_ids)
     require_all_members(gateway, group_ids)
     cancelled = 0
     for group_id in group_ids:

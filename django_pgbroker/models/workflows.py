@@ -20,12 +20,15 @@ class RunGroup(models.Model):
     """A group of jobs that is tracked as a unit. Pending changes to its counters are in ``RunGroupDelta``.
 
     ``finished_at`` is when it completed or failed. ``ended_at`` is when its last member finished, which can be later.
+    A cancelled group has ``cancelled_at``, and its ``state`` is open or failed.
     """
 
     id = models.BigAutoField(primary_key=True)
     tenant = foreign_key("Tenant")
     name = models.TextField()
-    state = models.SmallIntegerField(default=0, choices=[(each.value, each.label) for each in GroupState])
+    state = models.SmallIntegerField(
+        default=0, choices=[(each.value, each.label) for each in GroupState if each is not GroupState.CANCELLED]
+    )
     completion_policy = models.SmallIntegerField(
         default=0, choices=[(each.value, each.label) for each in CompletionPolicy]
     )
@@ -45,6 +48,7 @@ class RunGroup(models.Model):
     cancelled_count = models.BigIntegerField(default=0)
     expired_count = models.BigIntegerField(default=0)
     ended_at = UTCDateTimeField(null=True, blank=True)
+    cancelled_at = UTCDateTimeField(null=True, blank=True)
     #: The ID of the first job that failed, if known.
     root_cause_id = models.BigIntegerField(null=True, blank=True, db_column="culprit_id")
     reason = models.TextField(null=True, blank=True)
@@ -108,6 +112,8 @@ class JobDependency(models.Model):
         null=True, blank=True, choices=[(each.value, each.name.lower()) for each in Callback]
     )
     deadline_at = UTCDateTimeField(null=True, blank=True)
+    #: The length of a relative deadline. Until it starts, ``deadline_at`` is ``None``.
+    deadline_seconds = models.FloatField(null=True, blank=True)
     on_failure = models.SmallIntegerField(default=0, choices=[(each.value, each.label) for each in OnFailure])
     failed_at = UTCDateTimeField(null=True, blank=True)
     reason = models.TextField(null=True, blank=True)

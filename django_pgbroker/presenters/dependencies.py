@@ -1,11 +1,13 @@
 """Dependencies, as shown on the pages of jobs and run groups."""
 
 from collections.abc import Mapping
+from datetime import datetime
 from typing import Any
 
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
+from django_pgbroker.domain.formatting import describe_seconds
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.domain.workflows.graph import EdgeDetail, EdgeStatus, JobLabel, describe_deferred_target
 from django_pgbroker.operations.workflows.dependency_graph import SHOWN_EDGES, JobDependencies
@@ -35,7 +37,10 @@ _TONES = {
 def dependency_sections(found: JobDependencies, tenant: str) -> list[Section]:
     parents = Table(
         (_("Depends on"), _("State"), _("Dependency status"), _("On failure"), _("Deadline"), _("Reason")),
-        [(*_parent(edge, found, tenant), *edge_cells(edge), edge.deadline_at, edge.reason) for edge in found.waits_for],
+        [
+            (*_parent(edge, found, tenant), *edge_cells(edge), deadline_cell(edge), edge.reason)
+            for edge in found.waits_for
+        ],
         "dependency,state,status,on_failure,deadline,reason",
     )
     children = Table(
@@ -69,6 +74,17 @@ def group_badge(state: GroupState) -> Badge:
 def edge_cells(edge: EdgeDetail) -> tuple[Badge, Label]:
     """Return the status and the failure policy of a dependency."""
     return Badge(edge.status.value, _TONES.get(edge.status, "")), Label(edge.on_failure.label)
+
+
+def deadline_cell(edge: EdgeDetail) -> datetime | str | None:
+    if edge.deadline_at is None and edge.deadline_seconds is not None and not edge.satisfied:
+        return describe_unstarted(edge.deadline_seconds)
+    return edge.deadline_at
+
+
+def describe_unstarted(seconds: float) -> str:
+    """Describe a relative deadline that hasn't started."""
+    return _("%(duration)s, not started") % {"duration": describe_seconds(seconds)}
 
 
 def job_cells(job_id: int, labels: Mapping[int, JobLabel]) -> tuple[Link, Any, Any]:

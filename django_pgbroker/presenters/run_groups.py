@@ -8,7 +8,7 @@ from django.utils.translation import gettext as _
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.graph import EdgeDetail
 from django_pgbroker.operations.workflows.group_overview import MAX_COUNTED, SHOWN_ROWS, GroupDetail, GroupOverview
-from django_pgbroker.presenters.dependencies import edge_cells, group_badge, job_cells
+from django_pgbroker.presenters.dependencies import deadline_cell, edge_cells, group_badge, job_cells
 from django_pgbroker.presenters.text import format_count
 from django_pgbroker.presenters.values import (
     Badge,
@@ -103,7 +103,7 @@ def _dependents(title: str, edges: Sequence[EdgeDetail], detail: GroupDetail) ->
         link, job_type, state = job_cells(edge.job_id, detail.labels)
         when = Label("completed" if edge.callback is None else edge.callback.name.lower())
         link = link._replace(plain=str(edge.job_id))
-        rows.append((link, job_type, state, when, *edge_cells(edge), edge.deadline_at, edge.reason))
+        rows.append((link, job_type, state, when, *edge_cells(edge), deadline_cell(edge), edge.reason))
     job = (_("Job"), _("Job type"), _("State"))
     headings = (*job, _("Runs when group is"), _("Dependency status"), _("On failure"), _("Deadline"), _("Reason"))
     table = Table(headings, rows, "job,type,state,runs_when,status,on_failure,deadline,reason")

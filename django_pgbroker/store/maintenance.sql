@@ -60,6 +60,9 @@ select
             ('settler', {{ has_row(
                 job_dependency, deadline_at <= (select at from soon) and not satisfied and failed_at is null, deadline_at
             ) }}),
+            ('deadlines', {{ has_row(
+                job_dependency, deadline_seconds is not null and deadline_at is null and not satisfied and reason is null, id
+            ) }}),
             ('deferred', {{ has_row(job_dependency, wanted is not null and not satisfied and failed_at is null, id) }}),
             ('signals', {{ has_row(job_dependency, signal is not null and not satisfied and failed_at is null, tenant_id) }}),
             ('gatekeeper', {{ has_row(breaker, state > {{ breaker.closed }}, id) }}),

@@ -6,6 +6,7 @@ from django_pgbroker.maintenance.limits import LimitSweeper
 from django_pgbroker.maintenance.queues import QueueResumer
 from django_pgbroker.maintenance.waiting_jobs import Expirer
 from django_pgbroker.maintenance.workflows import (
+    DeadlineStarter,
     DeferredDependencyResolver,
     DependencyUpdater,
     GroupAggregator,
@@ -24,6 +25,7 @@ _TASKS = (
     SignalSweeper,
     GroupAggregator,
     DependencyUpdater,
+    DeadlineStarter,
     LimitSweeper,
     ErrorAggregator,
 )

@@ -33,7 +33,7 @@ CREATE FUNCTION pgbroker.clock()
  STABLE PARALLEL SAFE
 AS $function$ select statement_timestamp() $function$;
 REVOKE ALL ON FUNCTION pgbroker.clock() FROM PUBLIC;
-COMMENT ON FUNCTION pgbroker.clock() IS 'django_pgbroker migration 42';
+COMMENT ON FUNCTION pgbroker.clock() IS 'django_pgbroker migration 43';
 
 -- One row for each unfinished job, with its state and lease. This is the most frequently written table.
 CREATE TABLE pgbroker.job (
@@ -594,6 +594,7 @@ CREATE TABLE pgbroker.job_dependency (
     on_failure smallint NOT NULL DEFAULT 0,
     failed_at timestamp with time zone,
     reason text,
+    deadline_seconds double precision,
     CONSTRAINT job_dependency_pkey PRIMARY KEY (id),
     CONSTRAINT job_dependency_order_check CHECK (depends_on_job_id < job_id OR is_deferred AND depends_on_job_id <> job_id),
     CONSTRAINT job_dependency_policy_check CHECK (on_failure = ANY (ARRAY[0, 1, 2])),
@@ -605,6 +606,7 @@ CREATE UNIQUE INDEX job_dependency_group ON pgbroker.job_dependency (depends_on_
 CREATE INDEX job_dependency_held ON pgbroker.job_dependency (job_id, id) WHERE on_failure = 2 AND NOT satisfied AND failed_at IS NOT NULL;
 CREATE UNIQUE INDEX job_dependency_parent ON pgbroker.job_dependency (depends_on_job_id, job_id) WHERE depends_on_job_id IS NOT NULL;
 CREATE INDEX job_dependency_signal ON pgbroker.job_dependency (tenant_id, signal) WHERE signal IS NOT NULL AND NOT satisfied AND failed_at IS NULL;
+CREATE INDEX job_dependency_unstarted ON pgbroker.job_dependency (id) WHERE deadline_seconds IS NOT NULL AND deadline_at IS NULL AND NOT satisfied AND reason IS NULL;
 CREATE INDEX job_dependency_wanted ON pgbroker.job_dependency (id) WHERE wanted IS NOT NULL AND NOT satisfied AND failed_at IS NULL;
 
 -- One row for each job that others can refer to by name.
@@ -673,6 +675,7 @@ CREATE TABLE pgbroker.run_group (
     ended_at timestamp with time zone,
     culprit_id bigint,
     reason text,
+    cancelled_at timestamp with time zone,
     CONSTRAINT run_group_name_key UNIQUE (tenant_id, name),
     CONSTRAINT run_group_pkey PRIMARY KEY (id),
     CONSTRAINT run_group_name_check CHECK (length(name) >= 1 AND length(name) <= 200),

@@ -155,6 +155,7 @@ def test_a_frozen_session_is_reported(gateway, monkeypatch):
         ("run_group_delta (run_group_id) values (1)", None),
         ("error_delta values (default, 1, 1, 1, 1, 1, 1, now(), 1)", {"error_grouper"}),
         ("job_dependency (job_id, tenant_id, signal) values (2, 1, 'paid')", {"signals"}),
+        ("job_dependency (job_id, tenant_id, depends_on_job_id, deadline_seconds) values (2, 1, 1, 5)", {"deadlines"}),
         (
             "job_dependency (job_id, tenant_id, wanted, is_deferred, deadline_at) values (2, 1, '{}', true, now())",
             {"deferred", "settler"},

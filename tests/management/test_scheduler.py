@@ -16,8 +16,8 @@ def test_once_promotes_due_jobs_resumes_queues_and_prints_counts(rows, capsys):
     rows.run("update pgbroker.queue set paused_at = now() - interval '2 s', resume_at = now() - interval '1 s'")
     call_command("pgbroker_scheduler", "--once")
     assert [(line.partition(":")[0], *numbers_in(line)) for line in capsys.readouterr().out.splitlines()] == [
-        ("scheduler", 0), ("promoter", 1), ("resumer", 1), ("group_folder", 0), ("settler", 0), ("deferred", 0),
-        ("signals", 0), ("schedule_retrier", 0), ("frozen_sessions", 0),
+        ("scheduler", 0), ("promoter", 1), ("resumer", 1), ("group_folder", 0), ("settler", 0), ("deadlines", 0),
+        ("deferred", 0), ("signals", 0), ("schedule_retrier", 0), ("frozen_sessions", 0),
     ]  # fmt: skip
     assert rows.state_of(job) is JobState.PENDING
     assert rows.one("select paused_at from pgbroker.queue") is None

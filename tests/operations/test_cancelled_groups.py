@@ -35,6 +35,12 @@ from tests.operations.test_nested_redrive import run_maintenance_until_idle
 pytestmark = pytest.mark.usefixtures("schedules")
 
 
+def status_after_failing(group):
+    """Return the status of a group that has failed for its dependents, and for workers that only know that state."""
+    assert RunGroup.objects.get(pk=group.id).state == GroupState.FAILED
+    return group.status()
+
+
 @pytest.fixture(params=["operator", "deadline"])
 def cancel(request, gateway):
     def cancel(group):
@@ -60,7 +66,7 @@ def test_cancelled_unsealed_group_fails_even_if_all_members_completed(cancel, co
 
     cancel(group)
 
-    assert (group.status(), receipt.status()) == (GroupState.FAILED, JobState.CANCELLED)
+    assert (status_after_failing(group), receipt.status()) == (GroupState.CANCELLED, JobState.CANCELLED)
     assert mentions(ArchivedJob.objects.get(pk=receipt.id).reason, "payouts", RunGroup.objects.get().reason)
 
 
@@ -75,7 +81,7 @@ def test_cancel_fails_nested_groups_unless_already_completed(cancel, gateway):
 
     cancel(outer)
 
-    assert [each.status() for each in (outer, unsealed, lenient)] == [GroupState.FAILED] * 3
+    assert [status_after_failing(each) for each in (outer, unsealed, lenient)] == [GroupState.CANCELLED] * 3
     assert done.status() is GroupState.COMPLETED
 
 
@@ -101,7 +107,7 @@ def test_cancelled_all_finished_group_fails_then_completes_after_redrive(gateway
 
     cancel_group("payouts", actor="ada")
     run_maintenance_until_idle(gateway)
-    assert group.status() is GroupState.FAILED
+    assert status_after_failing(group) is GroupState.CANCELLED
     assert AuditEntry.objects.get(action="run_group.cancel").after == {"need_all": [group.id]}
 
     redrive_group("payouts", actor="ada")
@@ -121,7 +127,7 @@ def test_maintenance_finishes_cancel_that_timed_out_before_sealing(gateway, othe
     tick(gateway)
     run_maintenance_until_idle(gateway)
 
-    assert group.status() is GroupState.FAILED
+    assert status_after_failing(group) is GroupState.CANCELLED
 
 
 def test_group_sealed_by_deadline_keeps_its_reason_when_completed(gateway):
@@ -157,7 +163,7 @@ def test_seal_racing_with_cancel_does_not_complete_group(gateway, other_gateway,
     tick(gateway)
     run_maintenance_until_idle(gateway)
 
-    assert (group.status(), receipt.status()) == (GroupState.FAILED, JobState.CANCELLED)
+    assert (status_after_failing(group), receipt.status()) == (GroupState.CANCELLED, JobState.CANCELLED)
     assert mentions(RunGroup.objects.get().reason, "ada", "wrong data")
 
 
@@ -173,7 +179,7 @@ def test_cancel_finished_by_maintenance_fails_sealed_parent_and_is_audited(gatew
     tick(gateway)
     run_maintenance_until_idle(gateway)
 
-    assert (outer.status(), inner.status()) == (GroupState.FAILED, GroupState.FAILED)
+    assert (status_after_failing(outer), status_after_failing(inner)) == (GroupState.CANCELLED, GroupState.CANCELLED)
     assert AuditEntry.objects.get(action="run_group.cancel").after == {"sealed": [inner.id], "need_all": [outer.id]}
 
 
@@ -188,7 +194,7 @@ def test_batched_deadline_cancel_does_not_complete_nested_group(gateway):
         tick(gateway, batch=1)
         run_maintenance_until_idle(gateway)
 
-    assert (outer.status(), lenient.status()) == (GroupState.FAILED, GroupState.FAILED)
+    assert (status_after_failing(outer), status_after_failing(lenient)) == (GroupState.CANCELLED, GroupState.CANCELLED)
 
 
 def make_failed_chain(gateway, *, is_finished=False):

@@ -43,7 +43,7 @@ def test_one_redrive_restores_all_stages_in_order(gateway, final_state):
     else:
         cancel_group("daily", actor="ada")
     run_maintenance_until_idle(gateway)
-    assert outer.status() is GroupState.FAILED
+    assert outer.status() is (GroupState.FAILED if final_state == "dead" else GroupState.CANCELLED)
 
     assert redrive_group("daily", actor="ada").refusals == ()
 

@@ -39,10 +39,13 @@ class GroupStateFilter(SimpleListFilter):
         return [(str(state.value), state_label(state.label)) for state in GroupState]
 
     def queryset(self, request: HttpRequest, queryset: Rows) -> Rows:
+        from django_pgbroker.operations.workflows.group_overview import has_state
+
         selected = self.value()
         if selected is None:
             return queryset
-        return queryset.filter(state=int(selected)) if is_id(selected) else queryset.none()
+        is_known = is_id(selected) and int(selected) in GroupState
+        return queryset.filter(has_state(GroupState(int(selected)))) if is_known else queryset.none()
 
 
 class UnsealedFilter(BooleanFilter):

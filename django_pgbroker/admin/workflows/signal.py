@@ -54,6 +54,7 @@ class SignalAdmin(ActionAdmin):
 
     def _describe_awaited(self, request: HttpRequest) -> dict[str, Any]:
         from django_pgbroker.operations.workflows.signal_overview import list_awaited_signals
+        from django_pgbroker.presenters.dependencies import describe_unstarted
 
         if not request.user.has_perm("django_pgbroker.view_job"):
             return {}
@@ -64,7 +65,9 @@ class SignalAdmin(ActionAdmin):
                 "name": each.name,
                 "tenant": each.tenant,
                 "count": each.count,
-                "deadline": relative_time(each.deadline_at, now),
+                "deadline": relative_time(each.deadline_at, now)
+                if each.deadline_at or each.unstarted_seconds is None
+                else describe_unstarted(each.unstarted_seconds),
                 "url": send_url(self.admin_site, request, each.name, each.tenant),
             }
             for each in found.signals

@@ -58,8 +58,9 @@ class Dependency:
             "import"}` or `{"kind": "signal", "name": "paid"}`.
         on_failure: What happens to the waiting job if the dependency fails. `"cancel"` cancels it, `"release"` lets it
             run, and `"hold"` keeps it blocked for an operator to decide.
-        deadline: When the dependency fails if it is still unmet, as a timedelta or seconds from now, or a
-            datetime. Required for signals and deferred dependencies.
+        deadline: When the dependency fails if it is still unmet, as a datetime, a timedelta or seconds. A duration
+            starts when the job's other dependencies are met. If several have one, those of jobs and run groups start
+            together, and then those of signals. Required for signals and deferred dependencies.
         deferred: Whether the target may be enqueued later. Requires a reference by name or key.
 
     Examples:

@@ -28,11 +28,14 @@ class GroupState(IntEnum):
         OPEN: Not yet sealed, or still waiting for members to finish.
         COMPLETED: Sealed, and its completion policy is met. This state is final.
         FAILED: All members finished without meeting the completion policy. Redriving a member reopens the group.
+        CANCELLED: Cancelled, and not redriven since. For its dependents and callbacks, it fails once all members have
+            finished. `RunGroup.state` never has this value.
     """
 
     OPEN = 0
     COMPLETED = 1
     FAILED = 2
+    CANCELLED = 3
 
     @property
     def label(self) -> str:
@@ -41,6 +44,11 @@ class GroupState(IntEnum):
 
     def __str__(self) -> str:
         return self.label
+
+
+def read_group_state(stored: int, *, is_cancelled: bool) -> GroupState:
+    """Return the state to show. A cancelled group still completes if its last running members do."""
+    return GroupState.CANCELLED if is_cancelled and stored != GroupState.COMPLETED else GroupState(stored)
 
 
 class CompletionPolicy(IntEnum):

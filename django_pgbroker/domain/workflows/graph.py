@@ -37,7 +37,8 @@ LATE_AFTER_END = "its job had ended before the deadline"
 class EdgeDetail(NamedTuple):
     """A row of ``read_edges``: ``job_id`` waits for a job, a group, a signal or a deferred reference (``wanted``).
 
-    ``sent_at`` is when the signal was sent. ``is_job_finished`` refers to the waiting job.
+    ``sent_at`` is when the signal was sent. ``is_job_finished`` refers to the waiting job. A relative deadline has
+    ``deadline_seconds``, and no ``deadline_at`` until it starts.
     """
 
     id: int
@@ -54,6 +55,7 @@ class EdgeDetail(NamedTuple):
     reason: str | None
     deadline_at: datetime | None
     sent_at: datetime | None = None
+    deadline_seconds: float | None = None
     is_job_finished: bool = False
 
     @property

@@ -13,7 +13,7 @@ class GroupFilter:
     """Selects the run groups that match every condition. An empty filter matches all groups.
 
     Args:
-        state: ``open``, ``completed`` or ``failed``.
+        state: ``open``, ``completed``, ``failed`` or ``cancelled``.
         unsealed: Whether the group still accepts members.
         overdue: Whether the group should have been sealed by now.
         text: A case-insensitive part of the name, up to 200 characters.

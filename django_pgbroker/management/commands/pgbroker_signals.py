@@ -18,6 +18,7 @@ from django_pgbroker.operations.workflows.signal_overview import (
     list_awaited_signals,
     list_sent_signals,
 )
+from django_pgbroker.presenters.dependencies import describe_unstarted
 
 _COLUMNS = ("signal", "tenant", "state", "jobs", "nearest deadline", "sent", "by")
 
@@ -84,7 +85,10 @@ manage.py pgbroker_signals send paid-order-7 --payload '{"by": "finance"}'
 
 
 def _awaited_row(each: Awaited) -> tuple[str, ...]:
-    return (each.name, each.tenant, _AWAITED, each.count, format_time(each.deadline_at), "", "")
+    deadline = format_time(each.deadline_at)
+    if each.deadline_at is None and each.unstarted_seconds is not None:
+        deadline = describe_unstarted(each.unstarted_seconds)
+    return (each.name, each.tenant, _AWAITED, each.count, deadline, "", "")
 
 
 def _sent_row(signal: Any) -> tuple[str, ...]:
@@ -92,7 +96,13 @@ def _sent_row(signal: Any) -> tuple[str, ...]:
 
 
 def _encode_awaited(each: Awaited) -> dict[str, Any]:
-    return {"name": each.name, "tenant": each.tenant, "jobs": each.jobs, "deadline_at": each.deadline_at}
+    return {
+        "name": each.name,
+        "tenant": each.tenant,
+        "jobs": each.jobs,
+        "deadline_at": each.deadline_at,
+        "unstarted_seconds": each.unstarted_seconds,
+    }
 
 
 def _encode_sent(signal: Any) -> dict[str, Any]:

@@ -176,6 +176,7 @@ def _encode_edge(edge: EdgeDetail) -> dict[str, Any]:
         "standing": edge.status.value,
         "on_failure": edge.on_failure.label,
         "deadline_at": edge.deadline_at,
+        "deadline_seconds": edge.deadline_seconds,
         "reason": edge.reason,
     }
 

@@ -122,5 +122,6 @@ def _encode_edge(edge: EdgeDetail, labels: Mapping[int, JobLabel]) -> dict[str, 
         "standing": edge.status.value,
         "on_failure": edge.on_failure.label,
         "deadline_at": edge.deadline_at,
+        "deadline_seconds": edge.deadline_seconds,
         "reason": edge.reason,
     }

@@ -44,6 +44,7 @@ EXPECTED_INDEXES = {
         "job_dependency_held",
         "job_dependency_parent",
         "job_dependency_signal",
+        "job_dependency_unstarted",
         "job_dependency_wanted",
     },
     "job_key": {"job_key_pkey", "job_key_expiry"},

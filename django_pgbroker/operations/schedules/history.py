@@ -65,7 +65,7 @@ class RunOverview:
         """Whether the job or run group finished without completing."""
         if self.job is not None:
             return self.job.state in _FAILED_JOBS
-        return self.group is not None and self.group.state is GroupState.FAILED
+        return self.group is not None and self.group.state in {GroupState.FAILED, GroupState.CANCELLED}
 
     @property
     def latency(self) -> timedelta:

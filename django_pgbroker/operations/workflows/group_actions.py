@@ -25,7 +25,13 @@ from django_pgbroker.operations.workflows.group_members import (
 )
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.queries import FoundGroup, find_nested_groups
-from django_pgbroker.store.workflows.run_groups import begin_seal, require_all_members, seal_run_groups
+from django_pgbroker.store.workflows.run_groups import (
+    begin_seal,
+    mark_cancelled,
+    require_all_members,
+    seal_run_groups,
+    unmark_cancelled,
+)
 
 #: The maximum wait for the lock on a group's row.
 _LOCK_TIMEOUT_MILLISECONDS = 3_000
@@ -44,8 +50,9 @@ def cancel_group(
     """Cancel a run group and its nested groups, and return an `ActionReport`.
 
     The groups are sealed, waiting members are cancelled and running members are asked to stop. Whatever its completion
-    policy, an open group then fails unless all of its members complete. A group that was not yet sealed never
-    completes. Members that a failed dependency had cancelled stay cancelled if you redrive that dependency.
+    policy, an open group then fails unless all of its members complete, and its state is `cancelled` until you redrive
+    it. A group that was not yet sealed never completes. Members that a failed dependency had cancelled stay cancelled
+    if you redrive that dependency.
 
     Members are cancelled in batches. Outside a transaction, each batch is committed separately, and you can call this
     again after an error to cancel the rest.
@@ -75,6 +82,9 @@ def cancel_group(
     with wrapping_errors(action):
         group_ids, is_changed = _cancel_groups(run, group)
         report = _change(run, {}, group, group_ids, in_background)
+        if report.changed or report.background_job_id:
+            with run.gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
+                mark_cancelled(run.gateway, [group.id], even_if_failed=True)
         if not is_changed:
             _audit_members(run, group, report)
     if is_changed and not _has_effect(report):
@@ -115,7 +125,11 @@ def redrive_group(
     run, group = _resolve_and_authorize(action, meant, actor, reason, source, using, tenant)
     with wrapping_errors(action):
         options = {"keep_attempts": keep_attempts}
-        report = _change(run, options, group, _find_group_ids(run.gateway, group.id), in_background)
+        group_ids = _find_group_ids(run.gateway, group.id)
+        report = _change(run, options, group, group_ids, in_background)
+        if report.changed or report.background_job_id:
+            with run.gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
+                unmark_cancelled(run.gateway, group_ids)
         _audit_members(run, group, report)
     return _require_effect(report, f"Run group {group.name!r} has no dead, cancelled or expired members.")
 
@@ -182,6 +196,7 @@ def _cancel_groups(run: ActionRun, group: FoundGroup) -> tuple[list[int], bool]:
     reason = ": ".join(filter(None, (f"cancelled by {run.actor.name}", run.actor.reason)))
 
     def record_cancellation(group_ids: list[int], closed: set[int]) -> bool:
+        mark_cancelled(gateway, group_ids)
         changes = {"sealed": sorted(closed), "need_all": require_all_members(gateway, group_ids)}
         if after := {change: ids for change, ids in changes.items() if ids}:
             _write_audit(run, group, after)

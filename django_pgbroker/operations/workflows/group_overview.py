@@ -10,7 +10,7 @@ from django.db.models import Q, QuerySet
 
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, GroupState, OnFailure
+from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, GroupState, OnFailure, read_group_state
 from django_pgbroker.domain.workflows.graph import EdgeDetail, JobLabel
 from django_pgbroker.domain.workflows.group_counts import GroupCounts, describe_completion
 from django_pgbroker.domain.workflows.group_filter import EVERY_GROUP, GroupFilter
@@ -52,8 +52,8 @@ class GroupOverview:
 
     @property
     def state(self) -> GroupState:
-        """The stored state. It is updated when the deltas are aggregated, so it can lag by a few seconds."""
-        return GroupState(self.group.state)
+        """The state. It is updated when the deltas are aggregated, so it can lag by a few seconds."""
+        return read_group_state(self.group.state, is_cancelled=self.group.cancelled_at is not None)
 
     @property
     def requirement(self) -> str:
@@ -202,9 +202,16 @@ def _count_open(gateway: CallerGateway, group_id: int, shown: tuple[Any, ...]) -
     return dict(sorted(Counter(JobState(job.state) for job in shown).items()))
 
 
+def has_state(state: GroupState) -> Q:
+    """Return the condition for the run groups that show this state."""
+    if state is GroupState.CANCELLED:
+        return Q(cancelled_at__isnull=False) & ~Q(state=GroupState.COMPLETED)
+    return Q(state=state) if state is GroupState.COMPLETED else Q(state=state, cancelled_at__isnull=True)
+
+
 def _apply_filter(groups: QuerySet[Any, Any], group_filter: GroupFilter, database: str) -> QuerySet[Any, Any]:
     if group_filter.group_state is not None:
-        groups = groups.filter(state=group_filter.group_state)
+        groups = groups.filter(has_state(group_filter.group_state))
     if group_filter.unsealed is not None:
         groups = groups.filter(sealed_at__isnull=group_filter.unsealed)
     if group_filter.overdue is not None:

@@ -31,6 +31,8 @@ class Awaited:
     tenant: str
     jobs: int
     deadline_at: datetime | None
+    #: The shortest relative deadline that hasn't started.
+    unstarted_seconds: float | None = None
 
     @property
     def count(self) -> str:
@@ -49,7 +51,10 @@ class AwaitedSignals:
 def list_awaited_signals(using: str | None = None) -> AwaitedSignals:
     gateway = open_caller_gateway(using or current_database())
     found = find_awaited_signals(gateway, MAX_AWAITED + 1, MAX_COUNTED)
-    shown = tuple(Awaited(each.name, each.tenant, each.jobs, each.deadline_at) for each in found[:MAX_AWAITED])
+    shown = tuple(
+        Awaited(each.name, each.tenant, each.jobs, each.deadline_at, each.unstarted_seconds)
+        for each in found[:MAX_AWAITED]
+    )
     return AwaitedSignals(shown, has_more=len(found) > MAX_AWAITED)
 
 

@@ -11,6 +11,7 @@ from django_pgbroker.domain.workflows.dependency_states import Callback, GroupSt
 from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.enqueue import write_json
 from django_pgbroker.store.gateway import CallerGateway, Gateway
+from django_pgbroker.store.workflows.deadlines import deadline_phase
 
 #: Beyond this, one lock covers all tenants. It is high because two transactions that both exceed it can deadlock.
 _MAX_TENANT_LOCKS = 500
@@ -187,9 +188,11 @@ def link_jobs(
     edges, names, member_of = [], [], []
     for job_id, job, own_edges in jobs:
         links, tenant = job.links or NO_LINKS, job.spec.tenant
+        phase = _find_first_phase(job, own_edges)
         for edge in own_edges:
             row = edge._asdict()
             row["deadline_in"], row["deadline_at"] = row.pop("deadline")
+            row["is_started"] = deadline_phase(edge.deadline, edge.signal) <= phase
             edges.append({**row, "child_id": job_id, "tenant": tenant})
         for group_id, name in ((links.group_id, links.name), (None, links.key)):
             if name is not None:
@@ -204,6 +207,12 @@ def link_jobs(
         "failed_group_ids": _ids_of(TargetKind.GROUP, failed),
     }
     gateway.execute("link_jobs", params)
+
+
+def _find_first_phase(job: NewJob, edges: Sequence[StoredEdge]) -> int:
+    """Return the earliest phase that a new job waits for. ``unmet`` also counts edges that are stored separately."""
+    phases = [deadline_phase(edge.deadline, edge.signal) for edge in edges if not edge.is_satisfied]
+    return 0 if job.spec.unmet > len(phases) else min(phases, default=0)
 
 
 def _ids_of(kind: TargetKind, targets: Collection[Target]) -> str:

@@ -222,15 +222,15 @@ limit 1;
 with edge as (
     insert into pgbroker.job_dependency (
         job_id, depends_on_job_id, depends_on_group_id, signal, wanted, is_deferred, satisfied, on_failure, callback,
-        deadline_at, tenant_id
+        deadline_seconds, deadline_at, tenant_id
     )
     select
         child_id, job_id, group_id, signal, wanted, wanted is not null, is_satisfied, on_failure, callback,
-        least(deadline_at, pgbroker.clock() + make_interval(secs => deadline_in)),
+        deadline_in, least(deadline_at, case when is_started then pgbroker.clock() + make_interval(secs => deadline_in) end),
         (select id from pgbroker.tenant where name = given.tenant)
     from jsonb_to_recordset(%(edges)s::jsonb) as given (
         child_id bigint, tenant text, job_id bigint, group_id bigint, signal text, wanted jsonb, is_satisfied boolean,
-        on_failure smallint, callback smallint, deadline_in float8, deadline_at timestamptz
+        on_failure smallint, callback smallint, deadline_in float8, deadline_at timestamptz, is_started boolean
     )
 ),
 named as (

@@ -6,7 +6,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState, OnFailure
+from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState, OnFailure, read_group_state
 from django_pgbroker.domain.workflows.graph import EdgeDetail, GroupLabel, JobLabel
 from django_pgbroker.domain.workflows.group_counts import GroupCounts
 from django_pgbroker.domain.workflows.parent_results import ParentResult
@@ -38,8 +38,8 @@ def find_run_groups(
     """Return the groups with this ID or name. There can be several if tenants use the same name."""
     rows = gateway.fetch_guarded("find_run_groups", {"id": group_id, "name": name, "tenant": tenant})
     return [
-        FoundGroup(pk, group_name, tenant_name, GroupState(state), sealed)
-        for pk, group_name, tenant_name, state, sealed in rows
+        FoundGroup(pk, group_name, tenant_name, read_group_state(state, is_cancelled=cancelled), sealed)
+        for pk, group_name, tenant_name, state, sealed, cancelled in rows
         if is_visible(tenant_name)
     ]
 
@@ -113,7 +113,10 @@ def describe_jobs(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, JobLa
 def describe_groups(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, GroupLabel]:
     """Return the names, states and parent groups of run groups by ID."""
     rows = gateway.fetch("describe_groups", {"ids": array_of_integers(sorted(set(ids)))})
-    return {pk: GroupLabel(pk, name, GroupState(state), parent) for pk, name, state, parent in rows}
+    return {
+        pk: GroupLabel(pk, name, read_group_state(state, is_cancelled=cancelled), parent)
+        for pk, name, state, parent, cancelled in rows
+    }
 
 
 def find_parent_results(

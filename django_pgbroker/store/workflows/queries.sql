@@ -4,11 +4,11 @@
 -- name: find_run_groups
 -- purpose: find a run group by its id or by its name
 -- params:  id bigint (or null), name text (or null), tenant text (null: any)
--- returns: id, name, tenant (its name), state, whether it is sealed
+-- returns: id, name, tenant (its name), state, whether it is sealed, whether it is cancelled
 -- index:   run_group_pkey, run_group_name_key
 select
     id, name, (select tenant.name from pgbroker.tenant where tenant.id = tenant_id) as tenant, state,
-    sealed_at is not null
+    sealed_at is not null, cancelled_at is not null
 from pgbroker.run_group
 where id = any ((
     select array(select %(id)s::bigint)
@@ -244,7 +244,7 @@ from (
 -- params:  ids bigint[] (jobs), group_ids bigint[], most bigint (edges of each job or group, in each direction),
 --          total bigint (edges of all of them, in each direction; null for no limit)
 -- returns: id, job_id, depends_on_job_id, depends_on_group_id, signal, wanted, is_deferred, callback, satisfied,
---          on_failure, failed_at, reason, deadline_at, sent_at (of its signal, when that was sent)
+--          on_failure, failed_at, reason, deadline_at, sent_at (of its signal, when that was sent), deadline_seconds
 -- index:   job_dependency_child, job_dependency_parent, job_dependency_group, signal_name_key
 -- The arrays and the sort columns select the indexes. One job can have most of the edges, so the planner would
 -- otherwise scan another index or the table.
@@ -254,7 +254,7 @@ select
         select sent_at
         from pgbroker.signal
         where signal.tenant_id = job_dependency.tenant_id and signal.name = job_dependency.signal
-    ) as sent_at
+    ) as sent_at, deadline_seconds
 from pgbroker.job_dependency
 where id = any ((
     select array(
@@ -341,9 +341,9 @@ where coalesce(live.state, archived.state) is not null;
 -- name: describe_groups
 -- purpose: read the names, states and parent groups of run groups
 -- params:  ids bigint[]
--- returns: id, name, state, parent_id
+-- returns: id, name, state, parent_id, whether it is cancelled
 -- index:   run_group_pkey
-select id, name, state, parent_id
+select id, name, state, parent_id, cancelled_at is not null
 from pgbroker.run_group
 where id = any (%(ids)s::bigint[])
 order by id;

@@ -43,6 +43,7 @@ where state = {{ job.cancelled }}
       from pgbroker.job_dependency
       where job_id = any (%(ids)s::bigint[])
         and failed_at is not null
+        and num_nonnulls(depends_on_job_id, depends_on_group_id) = 1
         and on_failure = {{ on_failure.cancel }}
         and coalesce(deadline_at > pgbroker.clock(), true)
   ))
@@ -59,5 +60,6 @@ update pgbroker.job_dependency
 set failed_at = null, reason = null
 where job_id = any (%(ids)s::bigint[])
   and failed_at is not null
+  and num_nonnulls(depends_on_job_id, depends_on_group_id) = 1
   and on_failure = {{ on_failure.cancel }}
   and coalesce(deadline_at > pgbroker.clock(), true);

@@ -111,6 +111,24 @@ where id = any (array(
 returning id;
 
 
+-- name: mark_cancelled
+-- purpose: record that run groups are cancelled, or that they no longer are
+-- params:  ids bigint[]; is_cancelled boolean; states smallint[] (of the groups to change)
+-- locks:   the groups' rows by id, waiting for an aggregation or a seal, but not for transactions that add members
+-- index:   run_group_pkey
+update pgbroker.run_group
+set cancelled_at = case when %(is_cancelled)s::boolean then pgbroker.clock() end
+where id = any (array(
+    select id
+    from pgbroker.run_group
+    where id = any (%(ids)s::bigint[])
+      and (cancelled_at is null) = %(is_cancelled)s::boolean
+      and array_position(%(states)s::smallint[], state) is not null  -- in these words, or the index of all that are open might be read
+    order by id
+    for no key update
+));
+
+
 -- name: find_run_group
 -- purpose: find a run group by its id, or by its name within its tenant
 -- params:  id bigint, tenant text, name text (either the first, or the other two)
@@ -349,6 +367,8 @@ set state = (%(states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])],
     ended_at = case
         when (%(ended)s::boolean[])[width_bucket(id, %(ids)s::bigint[])] then coalesce(ended_at, pgbroker.clock())
     end,
+    -- A redriven member reopens the group, which undoes the cancellation that had made it fail.
+    cancelled_at = case when state <> {{ group.failed }} or cancelled_at > finished_at then cancelled_at end,
     culprit_id = (%(culprits)s::bigint[])[width_bucket(id, %(ids)s::bigint[])],
     reason = case
         -- A cancellation's reason is always kept. A seal's reason is kept until the group fails.

@@ -42,6 +42,8 @@ class AwaitedSignal(NamedTuple):
     name: str
     jobs: int
     deadline_at: datetime | None
+    #: The shortest relative deadline that hasn't started.
+    unstarted_seconds: float | None
 
 
 def take_signal_locks(

@@ -131,7 +131,8 @@ order by waited.tenant_id, waited.signal;
 -- purpose: list a bounded number of signals that jobs are waiting for, with their job counts and earliest deadlines
 -- params:  after_tenant_id bigint, after_name text (where the previous page ended; 0 and '' at first); names int; most
 --          int (edges counted per name)
--- returns: tenant_id, tenant (its name), name, edges (up to most), nearest deadline among those
+-- returns: tenant_id, tenant (its name), name, edges (up to most), nearest deadline among those, shortest deadline
+--          that hasn't started (in seconds)
 -- index:   job_dependency_signal
 -- A loose index scan: one step per name, however many jobs wait for it.
 with recursive waited as (
@@ -162,12 +163,13 @@ with recursive waited as (
 )
 select
     waited.tenant_id, (select tenant.name from pgbroker.tenant where tenant.id = waited.tenant_id) as tenant,
-    waited.signal, counted.edges, counted.deadline_at
+    waited.signal, counted.edges, counted.deadline_at, counted.unstarted_seconds
 from waited
 cross join lateral (
-    select count(*)::int as edges, min(deadline_at) as deadline_at
+    select count(*)::int as edges, min(deadline_at) as deadline_at,
+        min(deadline_seconds) filter (where deadline_at is null) as unstarted_seconds
     from (
-        select deadline_at
+        select deadline_at, deadline_seconds
         from pgbroker.job_dependency as edge
         where edge.tenant_id = waited.tenant_id
           and edge.signal = waited.signal
