@@ -1,6 +1,7 @@
 """Stand in for the job tables: accept new jobs, answer the statements of handles, and refuse all other statements."""
 
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from datetime import timedelta
@@ -206,12 +207,27 @@ class InlineGateway(CallerGateway):
             if isinstance(each, Group) and name in (None, each.spec.name) and tenant in (None, each.spec.tenant)
         ]
 
-    def _sql_count_group_members(self, *, ids: str, **_: Any) -> list[Row]:
-        if (group := _find(Group, int(ids.strip("{}")))) is None:
+    def _sql_count_group_jobs(self, *, ids: str, **_: Any) -> list[Row]:
+        if (top := _find(Group, int(ids.strip("{}")))) is None:
             return []
-        members = {*group.members, *(each.id for each in list_nodes() if each.group_id == group.id)}
-        counts = group.counters
-        return [(group.id, len(members), counts.completed, counts.failed, counts.cancelled, 0, counts.culprit_id, True)]
+        groups, members = {top.id: top}, set(top.members)
+        for node in list_nodes():
+            if node.group_id in groups:
+                members.add(node.id)
+                if isinstance(node, Group):
+                    groups[node.id] = node
+                    members.update(node.members)
+        counts = [each.counters for each in groups.values()]
+        nested = Counter(each.state for each in counts[1:])
+        jobs = (
+            len(members) - nested.total(),
+            sum(each.completed for each in counts) - nested[GroupState.COMPLETED],
+            sum(each.failed for each in counts) - nested[GroupState.FAILED],
+            sum(each.cancelled for each in counts),
+        )
+        root_cause_id = next((each.culprit_id for each in counts if each.culprit_id), None)
+        is_sealed = all(map(_is_sealed, groups.values()))
+        return [(top.id, *jobs, 0, root_cause_id, True, top.counters.members, is_sealed, False)]
 
     def _sql_find_parent_results(self, *, group_id: int, **_: Any) -> list[Row]:
         memory = current_memory()

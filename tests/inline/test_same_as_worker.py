@@ -158,6 +158,13 @@ def test_a_run_group_counts_its_members_and_runs_its_callbacks(echo, fail, compl
         broker.open_group("import")
 
 
+def test_progress_counts_the_jobs_of_nested_groups(echo, fail):
+    outer = group(echo.s(1), group(echo.s(2) | echo.s(3), fail.s() | echo.s(4))).enqueue()
+    assert outer.progress().members == 5
+    run_jobs(raise_errors=False)
+    assert (*outer.progress()[:4], outer.progress().is_finished) == (5, 3, 1, 1, True)
+
+
 def test_an_open_group_finishes_after_its_seal(echo):
     members = broker.open_group("open")
     members.add(echo.s(1))

@@ -49,6 +49,7 @@ STATEMENTS: list[tuple[str, dict[str, Any], int]] = [
     ("find_run_group", {"id": 7, "tenant": None, "name": None}, 2),
     ("find_run_group", {"id": None, "tenant": "default", "name": "g7"}, 2),
     ("begin_seal", {"ids": "{7}", "reason": None, "is_cancel": False}, 4),
+    ("mark_cancelled", {"ids": "{7}", "is_cancelled": True, "states": "{0}"}, 4),
     ("require_all_members", {"ids": "{7}"}, 4),
     ("seal_run_groups", {"ids": "{7}", "reason": None, "is_cancel": False}, 4),
     ("find_cycle",

@@ -60,6 +60,7 @@ STATEMENTS = [
     ("find_failed_members", {"group_id": 7, "after": 0, "rows": 5, "finished_before": None}, 5),
     ("count_open_members", {"group_id": 7, "most": 5}, 5),
     ("count_group_members", {"ids": "{7,8}", "most": 5}, 20),
+    ("count_group_jobs", {"ids": "{7,8}", "most": 5, "groups": 5}, 40),
     ("find_nested_groups", {"group_id": 1, "most": 20}, 120),
     ("find_run_groups", {"id": 7, "name": "g7", "tenant": None}, 6),
     ("read_edges", {"ids": "{15001,15002,3}", "group_ids": "{7}", "most": 10, "total": None}, 80),

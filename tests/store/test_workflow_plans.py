@@ -48,6 +48,8 @@ select now() - interval '90 days', number, 1 + number %% 2000,
 from generate_series(2001, {jobs}) as number;
 insert into pgbroker.job_dependency (job_id, depends_on_group_id)
 select number, 1 + number %% 1000 from generate_series(2001, {jobs}) as number where number %% 10 = 0;
+insert into pgbroker.job_dependency (job_id, signal, deadline_seconds)
+select number, 's', 60 from generate_series(2001, {jobs}) as number where number %% 50 = 0;
 insert into pgbroker.parent_ending (job_id) select id from pgbroker.archived_job where state = 13;
 insert into pgbroker.parent_ending (run_group_id) select id from pgbroker.run_group;
 insert into pgbroker.run_group_delta (run_group_id, completed)
@@ -87,6 +89,8 @@ PARAMS = {
     "find_existing_groups": {"ids": LIVE_IDS},
     "find_edges_of_jobs": {**SOME, "parents": DEAD_IDS, "batch": BATCH},
     "find_edges_of_groups": {**SOME, "parents": LIVE_IDS, "batch": BATCH},
+    "find_unstarted_deadlines": {"after": 0, "batch": BATCH},
+    "start_deadlines": {"ids": BLOCKED_IDS, "reason": "late"},
     "find_late_edges": {"batch": BATCH},
     "close_late_edges": {"ids": BLOCKED_IDS, "reason": "late"},
     "lock_blocked_jobs": {"ids": BLOCKED_IDS},

@@ -7,7 +7,7 @@ from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy
 
 
 class GroupCounts(NamedTuple):
-    """The progress of a run group. A nested group counts as one member.
+    """The progress of a run group. In `RunGroupHandle.progress()`, the members are jobs at any depth of nesting.
 
     Attributes:
         members: The total number of members.
@@ -51,14 +51,14 @@ class GroupCounts(NamedTuple):
 
 
 class GroupProgress(GroupCounts):
-    """The member counts of a run group and whether it has finished, as returned by `RunGroupHandle.progress()`."""
+    """The job counts of a run group and whether it has finished, as returned by `RunGroupHandle.progress()`."""
 
     # Not a field of the tuple, whose length and keys are public.
     is_sealed: bool = False
 
     @property
     def is_finished(self) -> bool:
-        """Whether the group is sealed and all its members have finished, successfully or not."""
+        """Whether the group and its nested groups are sealed and all jobs have finished, successfully or not."""
         return self.is_sealed and self.is_exact and self.open == 0
 
     @property

@@ -23,6 +23,7 @@ from django_pgbroker.domain.workflows.graph import (
 from django_pgbroker.domain.workflows.group_counts import GroupCounts
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.workflows.group_lookup import resolve_group
+from django_pgbroker.operations.workflows.group_overview import count_jobs
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows import queries
 from django_pgbroker.store.workflows.redrive import find_retries
@@ -55,7 +56,7 @@ def read_group_graph(
     # The group is a node too, if it has dependents or nested groups.
     room = max_nodes - len({group.id, *nested}) - len(dead)
     members = queries.find_first_members(gateway, group.id, room)
-    walk = _Traversal(gateway, max_nodes, counts)
+    walk = _Traversal(gateway, max_nodes, {pk: each.jobs for pk, each in count_jobs(gateway, counts).items()})
     walk.visit(jobs=[*members, *dead], groups=[group.id, *nested])
     graph = walk.finish(optional={group_key(group.id)}, dead=dead)
     hidden = counts[group.id].members - len(members) if len(members) == room else 0
@@ -176,7 +177,9 @@ def make_node(
 
 
 def _count(counts: Mapping[int, GroupCounts], group_id: int) -> str:
-    return counts[group_id].summary if group_id in counts and counts[group_id].members else ""
+    if group_id not in counts or not counts[group_id].members:
+        return ""
+    return ("" if counts[group_id].is_exact else "at least ") + counts[group_id].summary
 
 
 def _describe_signal(dependents: Sequence[EdgeDetail]) -> str:

@@ -1,7 +1,7 @@
 """List run groups and read their details: progress, failed members and dependents."""
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
@@ -33,6 +33,11 @@ MAX_COUNTED = 10_000
 #: The maximum number of unaggregated deltas that are added to each group's counts.
 MAX_DELTAS = 10_000
 
+#: The number of nested groups that one statement reads to count the jobs of a list of groups.
+MAX_NESTED_READ = 500_000
+
+_COUNTING_POLICIES = (CompletionPolicy.ANY, CompletionPolicy.AT_LEAST, CompletionPolicy.SHARE)
+
 
 @dataclass(frozen=True, slots=True)
 class GroupOverview:
@@ -40,11 +45,13 @@ class GroupOverview:
 
     Attributes:
         group: The ``RunGroup`` row, with its tenant and the database's time as ``read_at``.
-        counts: The member counts, as of the latest commit.
+        counts: The jobs of the group and of its nested groups, as of the latest commit.
+        members: The number of the group's own members, among which a nested group is one.
     """
 
     group: Any
     counts: GroupCounts
+    members: int
 
     @property
     def pk(self) -> int:
@@ -59,13 +66,16 @@ class GroupOverview:
     def requirement(self) -> str:
         """A description of the completion policy."""
         policy = CompletionPolicy(self.group.completion_policy)
-        return describe_completion(policy, self.group.threshold, self.counts.members)
+        return describe_completion(policy, self.group.threshold, self.members)
 
     @property
     def sentence(self) -> str:
         """A summary such as ``3 of 5 completed, needs all``."""
         at_least = "" if self.counts.is_exact else "at least "
-        return f"{at_least}{self.counts.summary}, {self.requirement}"
+        needs = self.requirement
+        if self.members != self.counts.members and self.group.completion_policy in _COUNTING_POLICIES:
+            needs += " of its own members"
+        return f"{at_least}{self.counts.summary}, {needs}"
 
     @property
     def is_unsealed(self) -> bool:
@@ -94,7 +104,7 @@ class GroupDetail:
         open_by_state: The number of live members in each state, among the first ``MAX_COUNTED``.
         open_members: The newest ``Job`` rows.
         dead_members: The newest dead letters, as ``ArchivedJob`` rows.
-        nested: The nested groups, newest first. Each counts as one member.
+        nested: The nested groups, newest first.
         callbacks: The edges of jobs that wait for a specific outcome of the group.
         waiting: The edges of its other dependents.
         labels: The jobs of those edges, by ID.
@@ -174,14 +184,24 @@ def _is_callback(edge: EdgeDetail) -> bool:
 
 
 def describe_groups(groups: Iterable[Any], using: str | None = None) -> list[GroupOverview]:
-    """Add the member counts to ``RunGroup`` rows that are annotated with ``read_at``."""
+    """Add the job counts to ``RunGroup`` rows that are annotated with ``read_at``."""
     rows = list(groups)
     if not rows:
         return []
     gateway = open_caller_gateway(using or current_database())
-    counts = queries.count_group_members(gateway, [row.pk for row in rows], MAX_DELTAS)
+    counts = count_jobs(gateway, [row.pk for row in rows])
     # A group that was deleted in the meantime has no counts.
-    return [GroupOverview(row, counts.get(row.pk, GroupCounts())) for row in rows]
+    found = [counts.get(row.pk, queries.JobCounts(GroupCounts())) for row in rows]
+    return [GroupOverview(row, each.jobs, each.members) for row, each in zip(rows, found, strict=True)]
+
+
+def count_jobs(gateway: CallerGateway, ids: Collection[int]) -> dict[int, queries.JobCounts]:
+    """Count the jobs of groups, which share ``MAX_NESTED_READ``. If only a few are large, those get a second share."""
+    counts = queries.count_group_jobs(gateway, ids, MAX_DELTAS, MAX_NESTED_READ // len(ids))
+    large = [pk for pk, each in counts.items() if each.is_partial]
+    if 0 < len(large) <= len(ids) // 2:
+        counts |= queries.count_group_jobs(gateway, large, MAX_DELTAS, MAX_NESTED_READ // len(large))
+    return counts
 
 
 def _with_overview_fields(groups: QuerySet[Any, Any]) -> QuerySet[Any, Any]:

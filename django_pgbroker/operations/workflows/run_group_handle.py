@@ -28,7 +28,7 @@ from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.db.savepoints import limiting_savepoints
 from django_pgbroker.store.errors import wrapping_database_errors
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.workflows.queries import count_group_members, find_parent_results, find_run_groups
+from django_pgbroker.store.workflows.queries import count_group_jobs, find_parent_results, find_run_groups
 from django_pgbroker.store.workflows.run_groups import begin_seal, find_run_group, seal_run_groups
 from django_pgbroker.tenancy import active_scope
 
@@ -121,25 +121,23 @@ class RunGroupHandle:
         return await sync_to_async(self.status, thread_sensitive=True)()
 
     def progress(self) -> GroupProgress:
-        """Return the current member counts.
+        """Count the jobs of the group, including those of its chains and other nested groups.
 
         Returns:
             An object with the counts `members`, `open`, `completed`, `failed`, `cancelled` and `expired`, and the
-                `percent` of members that have finished. `is_finished` is true when the group is sealed and no member is
-                open. `is_exact` is false while the counts lag behind a large burst of changes.
+                `percent` of jobs that have finished. `is_finished` is true when all these groups are sealed and no job
+                is open. `is_exact` is false while the counts lag behind a large burst of changes.
 
         Raises:
             GroupNotFound: The run group does not exist.
             BrokerDatabaseError: A database error occurred.
         """
         with self._reading() as gateway:
-            # Read the seal first, or the counts could miss a member that was added just before it.
-            is_sealed = any(found.is_sealed for found in find_run_groups(gateway, group_id=self._row_id))
-            counts = count_group_members(gateway, [self._row_id], MAX_DELTAS).get(self._row_id)
+            counts = count_group_jobs(gateway, [self._row_id], MAX_DELTAS).get(self._row_id)
         if counts is None:
             raise self._describe_missing()
-        progress = GroupProgress(*counts)
-        progress.is_sealed = is_sealed
+        progress = GroupProgress(*counts.jobs)
+        progress.is_sealed = counts.is_sealed
         return progress
 
     async def aprogress(self) -> GroupProgress:

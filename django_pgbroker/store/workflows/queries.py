@@ -25,6 +25,21 @@ class FoundGroup(NamedTuple):
     is_sealed: bool
 
 
+class JobCounts(NamedTuple):
+    """The jobs of a run group and of its nested groups.
+
+    Args:
+        members: The number of the group's own members, which its completion policy counts.
+        is_sealed: Whether all these groups are sealed.
+        is_partial: Whether the deepest groups count as one job each, because there are too many.
+    """
+
+    jobs: GroupCounts
+    members: int = 0
+    is_sealed: bool = False
+    is_partial: bool = False
+
+
 class FailedMembers(NamedTuple):
     """The members that can be redriven among those scanned, and the last ID scanned."""
 
@@ -45,9 +60,20 @@ def find_run_groups(
 
 
 def count_group_members(gateway: CallerGateway, ids: Iterable[int], limit: int) -> dict[int, GroupCounts]:
-    """Return the counters of these groups, including up to ``limit`` pending deltas of each."""
+    """Count the groups' own members, including up to ``limit`` pending deltas of each."""
     rows = gateway.fetch("count_group_members", {"ids": array_of_integers(ids), "most": limit})
     return {int(pk): GroupCounts._make(counts) for pk, *counts in rows}
+
+
+def count_group_jobs(
+    gateway: CallerGateway, ids: Iterable[int], max_deltas: int, max_nested: int | None = None
+) -> dict[int, JobCounts]:
+    """Count the jobs of these groups and of up to ``max_nested`` nested groups of each, at any depth."""
+    params = {"ids": array_of_integers(ids), "most": max_deltas, "groups": max_nested}
+    return {
+        int(pk): JobCounts(GroupCounts._make((*counts, is_exact and not is_partial)), members, is_sealed, is_partial)
+        for pk, *counts, is_exact, members, is_sealed, is_partial in gateway.fetch("count_group_jobs", params)
+    }
 
 
 def count_open_members(gateway: CallerGateway, group_id: int, limit: int) -> dict[JobState, int]:

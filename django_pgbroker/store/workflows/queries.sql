@@ -62,6 +62,77 @@ cross join lateral (
 where run_group.id = any (%(ids)s::bigint[]);
 
 
+-- name: count_group_jobs
+-- purpose: count the jobs of run groups and of their nested groups, from their counters and deltas, in one snapshot
+-- params:  ids bigint[], groups bigint (nested groups read per group; null for no limit), most bigint (deltas scanned
+--          per level, besides two for each of its groups)
+-- returns: id, jobs, completed, failed, cancelled, expired, culprit_id (or null), whether all deltas were scanned, the
+--          group's own members, whether all groups are sealed, whether a level was left out
+-- index:   run_group_pkey, run_group_parent, run_group_delta_group
+-- Each row of "level" sums up all groups at one depth. A nested group is also a member of its parent, and its state
+-- changes in the same statement that adds the parent's delta, so subtracting that member leaves only the jobs.
+-- The groups of a level that exceeds the limit remain one member each.
+-- The two sort columns keep the planner off the primary key, as in count_group_members.
+with recursive level as (
+    select
+        id as top_id, 0 as depth, array[id] as ids, 0::bigint as groups, false as is_left_out, member_count as members,
+        completed_count as completed, failed_count as failed, cancelled_count as cancelled, expired_count as expired,
+        culprit_id, sealed_at is not null as is_sealed
+    from pgbroker.run_group
+    where id = any (%(ids)s::bigint[])
+    union all
+    select
+        level.top_id, level.depth + 1, below.ids, level.groups + below.groups,
+        coalesce(level.groups + below.groups > %(groups)s::bigint, false), below.members, below.completed, below.failed,
+        below.cancelled, below.expired, below.culprit_id, below.is_sealed
+    from level
+    cross join lateral (
+        select
+            array_agg(id) as ids, count(*) as groups, sum(member_count - 1)::bigint as members,
+            sum(completed_count - (state = {{ group.completed }})::int)::bigint as completed,
+            sum(failed_count - (state = {{ group.failed }})::int)::bigint as failed,
+            sum(cancelled_count)::bigint as cancelled, sum(expired_count)::bigint as expired,
+            min(culprit_id) as culprit_id, bool_and(sealed_at is not null) as is_sealed
+        from (
+            select id, state, sealed_at, culprit_id, member_count, completed_count, failed_count, cancelled_count, expired_count
+            from pgbroker.run_group
+            where parent_id is not null and parent_id = any (level.ids)
+            order by parent_id, id
+            limit coalesce(%(groups)s::bigint - level.groups + 1, 1::bigint << 40)
+        ) as nested
+    ) as below
+    where not level.is_left_out and below.groups > 0
+),
+counted as (
+    select
+        top_id, depth, is_sealed,
+        level.members + coalesce(delta.members, 0) as members, level.completed + coalesce(delta.completed, 0) as completed,
+        level.failed + coalesce(delta.failed, 0) as failed, level.cancelled + coalesce(delta.cancelled, 0) as cancelled,
+        level.expired + coalesce(delta.expired, 0) as expired, coalesce(level.culprit_id, delta.culprit_id) as culprit_id,
+        delta.looked_at <= %(most)s::bigint + 2 * (cardinality(level.ids) - 1) as is_exact
+    from level
+    cross join lateral (
+        select sum(members) as members, sum(completed) as completed, sum(failed) as failed, sum(cancelled) as cancelled,
+               sum(expired) as expired, min(culprit_id) as culprit_id, count(*) as looked_at
+        from (
+            select members, completed, failed, cancelled, expired, culprit_id
+            from pgbroker.run_group_delta
+            where run_group_id = any (level.ids)
+            order by run_group_id, id
+            limit %(most)s::bigint + 2 * (cardinality(level.ids) - 1) + 1
+        ) as few
+    ) as delta
+    where not is_left_out
+)
+select
+    top_id, greatest(sum(members), 0)::bigint, greatest(sum(completed), 0)::bigint, greatest(sum(failed), 0)::bigint,
+    sum(cancelled)::bigint, sum(expired)::bigint, (array_agg(culprit_id order by culprit_id is null, depth))[1],
+    bool_and(is_exact), (min(members) filter (where depth = 0))::bigint, bool_and(is_sealed),
+    top_id = any (array(select top_id from level where is_left_out))
+from counted
+group by top_id;
+
+
 -- name: count_open_members
 -- purpose: count a run group's unfinished jobs by state, among a bounded number of them
 -- params:  group_id bigint, most bigint (jobs scanned)
