@@ -150,6 +150,7 @@ class JobType:
     executor: ExecutorKind | None = None
     is_atomic: bool = False
     chunk: int | None = None
+    chunk_wait_seconds: float | None = None
     arguments: Callable[..., Any] | None = None
     breaker: CircuitBreaker | None = None
     quarantine_after: int | None = None
@@ -293,7 +294,16 @@ class JobType:
                 )
 
     def _check_chunk(self) -> None:
+        if self.chunk_wait_seconds is not None and self.sequence_key is not None:
+            raise ConfigurationError(
+                "chunk_wait cannot be combined with sequence_key, because the jobs of a sequence run one at a time. "
+                "Remove one of them."
+            )
         if self.chunk is None:
+            if self.chunk_wait_seconds is not None:
+                raise ConfigurationError(
+                    "chunk_wait only applies to chunked handlers. Remove it or set chunk, such as chunk=100."
+                )
             if self.arguments is not None:
                 raise ConfigurationError(
                     "arguments= only applies to chunked handlers. Remove it or set chunk, such as chunk=100."

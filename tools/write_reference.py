@@ -64,6 +64,7 @@ REASONS = {
     ParkedReason.UNKNOWN_TYPE: "No running worker has a handler for the job type.",
     ParkedReason.QUARANTINE: "The job, its job type or its error is quarantined.",
     ParkedReason.BREAKER: "A circuit breaker is open.",
+    ParkedReason.CHUNK: "The job waits for its chunk to fill, or to start.",
 }
 
 EVERYDAY_COMMANDS = {

@@ -30,6 +30,7 @@ _UNSUPPORTED = {
     "priority": "Use @task(priority=...) or .using(priority=...).",
     "bind": "Use @task(takes_context=True).",
     "chunk": "Use @job for chunked handlers.",
+    "chunk_wait": "Use @job for chunked handlers.",
     "arguments": "Use @job for chunked handlers.",
 }
 

@@ -10,7 +10,7 @@ from django_pgbroker.domain.failures.classification import ErrorRules, explain_n
 from django_pgbroker.domain.failures.exception_groups import choose_error
 from django_pgbroker.domain.failures.fingerprint import fingerprint_error, fingerprint_without_exception
 from django_pgbroker.domain.failures.handler_frames import starting_at_handler
-from django_pgbroker.domain.failures.retry_after import apply_retry_after
+from django_pgbroker.domain.failures.retry_after import apply_retry_after, find_pause
 from django_pgbroker.domain.failures.retry_by_error import wait_after
 from django_pgbroker.domain.failures.tracebacks import TRACEBACK_LIMIT, format_traceback
 from django_pgbroker.domain.formatting import counted
@@ -96,6 +96,7 @@ def decide_after_error(
         max_snoozes: A job that snoozes more often than this becomes a dead letter.
     """
     base = AttemptResult(claim.id, claim.lease_token, Outcome.FAILED, JobState.DEAD, run_microseconds=run_microseconds)
+    base = base._replace(pause_seconds=find_pause(raised))
     error = choose_error(raised, rules, retry_policy)
     reason = _reason_of(error) if isinstance(error, Directive) else ""
     match error:

@@ -48,6 +48,7 @@ class ClaimedJob(NamedTuple):
     #: The keys of concurrency limits and of the sequence that the job holds while it runs.
     key_ids: list[int] | None = None
     #: The previous job of its sequence, if both were claimed together. This job may only start once that has succeeded.
+    #: In a chunk with ``chunk_wait``, it is the ID of the chunk's leader instead, also for the leader itself.
     follows: int | None = None
     #: When the job was created and leased, if it has headers and is known to have no earlier execution.
     first_run: list[float] | None = None
@@ -111,6 +112,8 @@ class AttemptResult(NamedTuple):
     reason: str | None = None
     is_recorded: bool = False
     cause: OutcomeCause = OutcomeCause.OTHER
+    #: The error's ``Retry-After``, for limits and breakers with ``pause_on_retry_after``.
+    pause_seconds: float = 0.0
 
 
 class AckReport(NamedTuple):

@@ -92,8 +92,8 @@ class OutcomeCause(IntEnum):
 class ParkedReason(IntEnum):
     """The reason a job is parked. ``job.parked_on`` identifies the cause.
 
-    For limits and sequences, ``parked_on`` is the positive ID of the key. For a quarantined error or a job that crashed
-    its workers, it is the negated fingerprint. Otherwise it is the negated ID of the job type.
+    For limits, sequences and chunks, ``parked_on`` is the positive ID of the key. For a quarantined error or a job that
+    crashed its workers, it is the negated fingerprint. Otherwise it is the negated ID of the job type.
     """
 
     LIMIT = 1
@@ -102,6 +102,7 @@ class ParkedReason(IntEnum):
     UNKNOWN_TYPE = 4
     QUARANTINE = 5
     BREAKER = 6
+    CHUNK = 7
 
     @property
     def label(self) -> str:

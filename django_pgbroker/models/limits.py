@@ -62,7 +62,10 @@ class Limit(models.Model):
 
 
 class LimitJobType(models.Model):
-    """A job type that a limit applies to, and how the key and the cost follow from a job's arguments."""
+    """A job type that a limit applies to, and how the key and the cost follow from a job's arguments.
+
+    A job type with ``chunk_wait`` also has a row without a limit, whose ``limit_id`` is its own negated ID.
+    """
 
     id = models.BigAutoField(primary_key=True)
     limit = foreign_key("Limit")
@@ -73,6 +76,8 @@ class LimitJobType(models.Model):
     cost = models.IntegerField()
     cost_argument = models.TextField(null=True, blank=True)
     is_per_tenant = models.BooleanField()
+    has_cost = models.BooleanField(db_default=False)
+    pauses_on_retry_after = models.BooleanField(db_default=False)
 
     objects = BrokerManager()
 
@@ -98,6 +103,10 @@ class LimitKey(models.Model):
     used_at = UTCDateTimeField(db_default=Clock())
     wake_at = UTCDateTimeField(null=True, blank=True)
     wake_queue_id = models.BigIntegerField(null=True, blank=True)
+    paused_until = UTCDateTimeField(null=True, blank=True)
+    turns = models.JSONField(null=True, blank=True)
+    last_tenant_id = models.BigIntegerField(null=True, blank=True)
+    leader_id = models.BigIntegerField(null=True, blank=True)
     #: Only workers of 0.6.0 use it.
     bounds_at = UTCDateTimeField(null=True, blank=True)
     parked_from = TimestampOrNever(default=None, blank=True)

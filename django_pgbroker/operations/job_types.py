@@ -29,7 +29,7 @@ from django_pgbroker.domain.limits.deduplication import Debounce, Unique
 from django_pgbroker.domain.names import check_queue_name
 from django_pgbroker.domain.options import Tag, describe_unknown, read_tags, resolve_priority
 from django_pgbroker.domain.typed.handler_types import Upcaster
-from django_pgbroker.domain.validation import Duration, plain, read_integer, read_seconds
+from django_pgbroker.domain.validation import Duration, plain, read_duration, read_integer, read_seconds
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.operations.declared_job import DeclaredJob, Producer
 from django_pgbroker.registry import ErrorNames, Hook, JobType, registry
@@ -100,6 +100,7 @@ def job(
     executor: ExecutorKind | str | None = None,
     atomic: bool = False,
     chunk: int | None = None,
+    chunk_wait: Duration | None = None,
     arguments: Callable[..., Any] | None = None,
     breaker: CircuitBreaker | None = None,
     quarantine_after: int | None = None,
@@ -164,6 +165,8 @@ def job(
             hour.
         chunk: Call the handler with a list of up to this many `ChunkJob` objects, from 2 to 1,000, instead of the
             arguments of one job.
+        chunk_wait: How long a job waits for its chunk to fill, as a timedelta or seconds, from 0 to 1 day. With this
+            option, limits count a chunk as one job, unless they have a `cost`.
         arguments: Required with `chunk`. A dataclass or function that builds `ChunkJob.arguments` from one job's
             arguments, or `dict` to accept any arguments. `enqueue()` checks against its signature.
         breaker: A `CircuitBreaker` that holds back these jobs while too many of them fail.
@@ -249,6 +252,7 @@ def job(
             executor=executor_kind,
             is_atomic=_read_atomic(name, atomic, timeout_seconds),
             chunk=chunk,
+            chunk_wait_seconds=_read_chunk_wait(name, chunk_wait),
             arguments=arguments,
             breaker=breaker_rules,
             quarantine_after=max_crashes,
@@ -270,6 +274,16 @@ def job(
 
 #: The keyword arguments of ``@job``.
 DECLARED_OPTIONS = tuple(inspect.unwrap(job).__kwdefaults__)
+
+
+def _read_chunk_wait(name: str, wait: Duration | None) -> float | None:
+    if wait is None:
+        return None
+    with prefixing_errors(f"Job type {name!r}"):
+        seconds = read_duration("chunk_wait", wait)
+        if not 0 <= seconds <= 86_400:
+            raise ConfigurationError(f"chunk_wait must be between 0 seconds and 1 day, got {show_value(wait)}.")
+    return seconds
 
 
 def _check_scheduled_arguments(declared: JobType) -> None:

@@ -137,6 +137,11 @@ def _limit_wait(wait: LimitWait) -> Section:
     if not wait.is_full:
         reason = _("The limit has room again.")
         step = _("Parked jobs start in order. If none start, check that the queue has workers and is not paused.")
+    elif wait.paused_seconds is not None:
+        reason = _("A server has sent a Retry-After, so the limit is paused for another %(duration)s.") % {
+            "duration": describe_seconds(wait.paused_seconds)
+        }
+        step = _("Wait for the pause to end.")
     elif wait.next_token_seconds is not None:
         reason = _("The rate limit is used up. It allows the next start in %(duration)s.") % {
             "duration": describe_seconds(wait.next_token_seconds)

@@ -10,6 +10,7 @@ from django_pgbroker.operations.queries.wait_explanations import describe_cause,
 
 _ORDINARY = {
     WaitCause.DEPENDENCIES,
+    WaitCause.CHUNK,
     WaitCause.NOT_DUE,
     WaitCause.RETRY_DELAY,
     WaitCause.RETRY_SHARE,

@@ -15,6 +15,7 @@ from django_pgbroker.lazy import lazy_function
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.enqueue_rules import sync_enqueue_rules
 from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.limits.chunks import declare_chunks
 from django_pgbroker.store.limits.definitions import (
     add_limits,
     declare_limits,
@@ -76,10 +77,12 @@ def _store_limits(gateway: CallerGateway) -> None:
     limits = [*registry.limits(), *list_setting_limits(queues, settings.tenants)]
     fair = [name for name, queue in queues.items() if queue.fair]
     with gateway.all_or_nothing(read_committed=True):
-        if not (limits or fair or has_limits(gateway)):
+        has_chunk_wait = any(each.chunk_wait_seconds is not None for each in registry.all())
+        if not (limits or fair or has_chunk_wait or has_limits(gateway)):
             return
         lock_limits(gateway)
         add_names(gateway, Names(tenants=settings.tenants.keys() - {EVERY_TENANT}))
+        declare_chunks(gateway)
         declare_limits(gateway, limits, settings.schedule_owner)
     set_fair_queues(gateway, queues, fair)
 

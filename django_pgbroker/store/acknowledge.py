@@ -33,7 +33,7 @@ def send_acknowledge_jobs(
     pieces: int = 0,
 ) -> psycopg.Cursor[Any]:
     """Send ``acknowledge_jobs`` without waiting. Read the result with ``read_ack_report()``."""
-    ids, tokens, outcomes, next_states, delays, run_microseconds, return_values, errors, reasons, _, causes = zip(
+    ids, tokens, outcomes, next_states, delays, run_microseconds, return_values, errors, reasons, _, causes, _ = zip(
         *sorted(results, key=itemgetter(0)), strict=True
     )
     return gateway.send(
@@ -58,7 +58,7 @@ def send_acknowledge_jobs(
 
 def send_acknowledge_successes(gateway: Gateway, results: Sequence[AttemptResult]) -> psycopg.Cursor[Any]:
     """Acknowledge completed jobs at less cost. Retry those reported as busy with ``send_acknowledge_jobs``."""
-    ids, tokens, _, _, _, run_microseconds, return_values, _, reasons, _, _ = zip(
+    ids, tokens, _, _, _, run_microseconds, return_values, _, reasons, _, _, _ = zip(
         *sorted(results, key=itemgetter(0)), strict=True
     )
     return gateway.send(

@@ -6,7 +6,6 @@ from typing import Any, NamedTuple
 
 import psycopg
 
-from django_pgbroker.domain.limits.rules import DEFAULT_WEIGHT
 from django_pgbroker.domain.records import NOT_LOADED, ClaimedJob
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.arrays import array_of_integers
@@ -89,7 +88,7 @@ def send_claim_jobs(
     if fair_turn is None:
         return gateway.send("claim_jobs_from_bound" if is_bounded else "claim_jobs", params)
     name = "claim_fair_jobs_from_bounds" if is_bounded else "claim_fair_jobs"
-    return gateway.send(name, {**params, **fair_turn._asdict(), "default_weight": DEFAULT_WEIGHT})
+    return gateway.send(name, {**params, **fair_turn._asdict()})
 
 
 def send_claim_followers(gateway: Gateway, params: Mapping[str, Any], most: int) -> psycopg.Cursor[Any]:

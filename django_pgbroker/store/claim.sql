@@ -210,13 +210,7 @@ ring (tenant_id, first_id) as (
     where next.id <> first_id
 ),
 weighted as materialized (
-    select
-        tenant_id,
-        coalesce(
-            (select maximum from pgbroker.job_limit where scope = {{ scope.tenant }} and target_id = tenant_id and kind = {{ limit.weight }}),
-            (select maximum from pgbroker.job_limit where scope = {{ scope.tenant }} and target_id = 0 and kind = {{ limit.weight }}),
-            %(default_weight)s::bigint
-        )::float8 as weight
+    select tenant_id, {{ tenant_weight(tenant_id) }} as weight
     from ring
     limit greatest(32, %(scan)s::bigint / 4)
 ),
@@ -315,7 +309,7 @@ returning {{ claimed_columns(0, null, null) }};
 -- params:  queue_id bigint, job_type_ids bigint[], batch bigint, scan bigint, begin bigint, lease_seconds float8,
 --          worker_id bigint, registration text, versions bigint[], most_suspicion bigint,
 --          suspect_room bigint[] (as in claim_jobs),
---          after_tenant bigint (the tenant served last), phase float8 (from 0 up to 1), default_weight bigint
+--          after_tenant bigint (the tenant served last), phase float8 (from 0 up to 1)
 -- returns: one ClaimedJob per row, unordered
 -- moves:   pending -> running
 -- locks:   job rows, skipping locked rows; never waits

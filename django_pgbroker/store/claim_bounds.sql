@@ -31,7 +31,7 @@ candidate as materialized (
 -- params:  floor float8, tenant_floors jsonb (see claim_floor), job_ids bigint[] (see known_jobs), queue_id bigint,
 --          job_type_ids bigint[], batch bigint, scan bigint, begin bigint, lease_seconds float8, worker_id bigint,
 --          registration text, versions bigint[], most_suspicion bigint, suspect_room bigint[], after_tenant bigint,
---          phase float8, default_weight bigint (all as for claim_fair_jobs)
+--          phase float8 (all as for claim_fair_jobs)
 -- returns: one ClaimedJob per row, unordered
 -- moves:   pending -> running
 -- locks:   job rows, skipping locked rows; never waits

@@ -17,7 +17,7 @@ from itertools import batched
 from pathlib import Path
 
 from django_pgbroker.domain.failures.breakers import BreakerState
-from django_pgbroker.domain.limits.rules import LimitKind, LimitScope
+from django_pgbroker.domain.limits.rules import DEFAULT_WEIGHT, LimitKind, LimitScope
 from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
 from django_pgbroker.domain.states import JobState, Outcome, OutcomeCause, ParkedReason
 from django_pgbroker.domain.workflows.dependencies import TargetKind
@@ -52,6 +52,7 @@ ON_PRIMARY = "/*NO LOAD BALANCE*/ "
 
 _FOLDER = Path(__file__).parent
 _NUMBERS = {f"{prefix}.{member.name.lower()}": str(member.value) for prefix, enum in ENUMS.items() for member in enum}
+_NUMBERS["default_weight"] = str(DEFAULT_WEIGHT)
 # Matches only a placeholder with no other inside it, so arguments are expanded before their fragment.
 _PLACEHOLDER = re.compile(r"\{\{\s*(?P<name>[\w.]+)(?:\((?P<arguments>(?:(?!\{\{).)*?)\))?\s*\}\}", re.DOTALL)
 _ARGUMENT = re.compile(r"\$(\d+)")

@@ -254,7 +254,8 @@ select
 
 
 -- name: find_due_work
--- purpose: check whether an unpaused queue has jobs that this worker could run now, or that only wait for a rate limit, for --burst
+-- purpose: check whether an unpaused queue has jobs that this worker could run now, or that only wait for a rate limit or
+--          for their chunk, for --burst
 -- params:  queue_id bigint, job_type_ids bigint[], versions bigint[]
 -- returns: one boolean
 -- index:   job_claim, job_due, job_parked
@@ -267,7 +268,8 @@ select (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bi
         where queue_id = %(queue_id)s::bigint and state = {{ job.scheduled }} and available_at <= (select pgbroker.clock())
         union all
         select id, job_type_id, expires_at from pgbroker.job
-        where queue_id = %(queue_id)s::bigint and state = {{ job.parked }} and parked_on > 0 and parked_reason = {{ parked.rate }}
+        where queue_id = %(queue_id)s::bigint and state = {{ job.parked }} and parked_on > 0
+          and parked_reason in ({{ parked.rate }}, {{ parked.chunk }})
     ) as job
     where job_type_id = any (%(job_type_ids)s::bigint[]) and expires_at > (select pgbroker.clock())
       and {{ is_known_version({{ payload_version }}) }}

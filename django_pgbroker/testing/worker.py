@@ -17,6 +17,7 @@ from django_pgbroker.runtime.signal_sender import HookCall, SignalCall, captured
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.claim import lease_again, load_all_arguments
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.limits.chunks import wake_waiting_chunks
 from django_pgbroker.store.names import find_job_type_ids
 from django_pgbroker.testing.context import RecordingLink
 from django_pgbroker.testing.isolation import worker_environment
@@ -99,7 +100,14 @@ class InlineWorker:
         if claims := self._claim_waiting():
             return claims
         run_maintenance(self._session.gateway)
-        return self._claim_waiting()
+        return self._claim_waiting() or self._claim_partial_chunk()
+
+    def _claim_partial_chunk(self) -> list[ClaimedJob]:
+        """No other job can run, so nothing would fill a chunk that waits."""
+        type_ids = [type_id for type_id, each in self._types.items() if each.chunk_wait_seconds]
+        if type_ids and wake_waiting_chunks(self._session.gateway, type_ids):
+            return self._claim_waiting(waits=False)
+        return []
 
     def job_type_of(self, claim: ClaimedJob) -> JobType:
         return self._types[claim.job_type_id]
@@ -108,7 +116,7 @@ class InlineWorker:
         """Make these interrupted jobs the next claim. They don't wait for their limits or use up a rate limit again."""
         self._repeats = [*claims]
 
-    def _claim_waiting(self) -> list[ClaimedJob]:
+    def _claim_waiting(self, *, waits: bool = True) -> list[ClaimedJob]:
         """Poll the queues that have pending jobs, or parked jobs that a poll may wake."""
         self._load_job_types()
         waiting = (
@@ -120,7 +128,10 @@ class InlineWorker:
         )
         for queue_id, name, is_fair, type_id, _, _ in waiting:
             self._queues[queue_id] = name
-            if claims := self._poll(self._find_poller(queue_id, type_id, is_fair=is_fair)):
+            poller = self._find_poller(queue_id, type_id, is_fair=is_fair)
+            wait = self._types[type_id].chunk_wait_seconds
+            poller.chunk_wait_seconds = wait if waits or wait is None else 0
+            if claims := self._poll(poller):
                 return claims
         return []
 

@@ -109,6 +109,7 @@ class BreakerCounts:
 
     def __init__(self, breakers: Sequence[StoredBreaker]) -> None:
         self._breakers = {breaker.id: breaker for breaker in breakers}
+        self._pausing = {each.name for each in list_declared_breakers() if each.rules.pause_on_retry_after}
         self._by_type: dict[int, list[int]] = defaultdict(list)
         self._by_queue: dict[int, list[int]] = defaultdict(list)
         for breaker in breakers:
@@ -127,19 +128,30 @@ class BreakerCounts:
     def is_due(self) -> bool:
         return bool(self._waiting) and time.monotonic() >= self._due_at
 
-    def count(self, finished: Iterable[tuple[AttemptResult, ClaimedJob]]) -> None:
-        """Count accepted outcomes. Released, snoozed and cancelled jobs are neither successes nor failures."""
+    def count(
+        self,
+        finished: Iterable[tuple[AttemptResult, ClaimedJob]],
+        is_late: Callable[[AttemptResult, ClaimedJob], bool] = lambda _result, _claim: False,
+    ) -> None:
+        """Count accepted outcomes. Released, snoozed and cancelled jobs are neither successes nor failures.
+
+        Neither is an error that pauses the breaker, or ``open_for`` would replace the server's delay.
+        """
         if not self._breakers:
             return
         for result, claim in finished:
             is_failure = result.outcome in FAILURES and result.cause is not OutcomeCause.REFUSED_REPEAT
-            if not (is_failure or result.outcome is Outcome.COMPLETED):
+            is_counted = result.outcome is Outcome.COMPLETED or (is_failure and not is_late(result, claim))
+            if not (is_counted or result.pause_seconds):
                 continue
             for breaker_id in (*self._by_type.get(claim.job_type_id, ()), *self._by_queue.get(claim.queue_id, ())):
-                if result.error and result.error.error_class in list_ignored_errors(self[breaker_id].name):
-                    continue
-                self._add(breaker_id, Counts(int(is_failure), int(not is_failure)))
-                self._save_within(0.0 if is_failure else self._max_delay)
+                name = self[breaker_id].name
+                if result.pause_seconds and name in self._pausing:
+                    self._add(breaker_id, Counts(0, 0, result.pause_seconds))
+                    self._save_within(0.0)
+                elif is_counted and not (result.error and result.error.error_class in list_ignored_errors(name)):
+                    self._add(breaker_id, Counts(int(is_failure), int(not is_failure)))
+                    self._save_within(0.0 if is_failure else self._max_delay)
 
     def take(self) -> dict[int, Counts]:
         taken, self._waiting, self._due_at = self._waiting, {}, float("inf")
@@ -151,8 +163,10 @@ class BreakerCounts:
             self._save_within(_COUNTS_RETRY_SECONDS)
 
     def _add(self, breaker_id: int, more: Counts) -> None:
-        failures, successes = self._waiting.get(breaker_id, (0, 0))
-        self._waiting[breaker_id] = Counts(failures + more.failures, successes + more.successes)
+        failures, successes, pause = self._waiting.get(breaker_id, Counts(0, 0))
+        self._waiting[breaker_id] = Counts(
+            failures + more.failures, successes + more.successes, max(pause, more.pause_seconds)
+        )
 
     def _save_within(self, seconds: float) -> None:
         self._due_at = min(self._due_at, time.monotonic() + seconds)
@@ -184,7 +198,7 @@ class BreakerReporter:
     def record_finished(self, finished: Sequence[tuple[AttemptResult, ClaimedJob]], stale: frozenset[int]) -> None:
         """Count the outcomes of a poll cycle, except those of the ``stale`` jobs, which were refused."""
         accepted = [(result, claim) for result, claim in finished if result.job_id not in stale] if stale else finished
-        self._counts.count(each for each in accepted if not self._is_late_failure(*each))
+        self._counts.count(accepted, self._is_late_failure)
         if self._settings.quarantine_type_after_deaths is not None:
             types = self._session.directory.job_types
             self._crashes += [
@@ -197,8 +211,6 @@ class BreakerReporter:
 
     def _is_late_failure(self, result: AttemptResult, claim: ClaimedJob) -> bool:
         """The default attempts are more than a breaker's default failures, so one bad job could open it alone."""
-        if result.outcome not in FAILURES:
-            return False
         limit = choose_timeout_limit(self._session.directory.job_types.get(claim.job_type_id), claim.max_attempts)
         return limit is not None and claim.attempt > limit
 

@@ -45,6 +45,8 @@ from django_pgbroker.store.limits.admission import (
     send_read_poll_status,
     send_wake_parked_jobs,
 )
+from django_pgbroker.store.limits.chunks import send_gather_chunk
+from django_pgbroker.store.limits.pauses import pause_limit_keys
 from django_pgbroker.store.limits.unused_tokens import list_refundable, send_list_unused_tokens
 from django_pgbroker.store.progress import choose_stage_escape, send_record_progress
 from django_pgbroker.store.waiting_jobs import read_promotion, send_promote_jobs
@@ -107,7 +109,12 @@ class PollResult:
         self._admission = self._status = None
         is_slow = poller.bounds.is_slow
         if poll.admits:
-            self._admission = send_admit_jobs(gateway, session.worker_id, lease_seconds, is_bounded=is_slow)
+            gather = None
+            if (wait := poller.chunk_wait_seconds) is not None:
+                gather = partial(send_gather_chunk, gateway, claim_params(**options), poller.chunk, wait)
+            self._admission = send_admit_jobs(
+                gateway, session.worker_id, lease_seconds, is_bounded=is_slow, gather=gather
+            )
             self._claims.append(self._admission.claims)
             if poller.batches_sequences:
                 self._claims.append(send_claim_followers(gateway, claim_params(**options), poller.chunk))
@@ -214,6 +221,7 @@ def run_cycle(  # noqa: PLR0917
     """
     gateway = session.gateway
     results = storable_results(gateway.connection, results)
+    pause_limit_keys(gateway, results)
     escape = choose_stage_escape(gateway, reports) if reports else str
     released = woken = None
     bounded = [poller for poller in session.pollers if poller.bounds.is_slow]

@@ -395,6 +395,7 @@ def _make_pollers(
             settings.poll_max_seconds, kind=kind, job_type_ids=array_of_integers(type_ids),
             versions=array_of_integers(directory.job_types[type_id].version for type_id in type_ids),
             retry_share=settings.retry_share_of(name), chunk=directory.chunks.get(alone, 1),
+            chunk_wait_seconds=directory.job_types[alone].chunk_wait_seconds if alone else None,
             is_fair=name in fair, throttle=throttles.get(alone),
             batches_sequences=bool(alone) and directory.job_types[alone].name.startswith(OUTBOX_PREFIX),
         )

@@ -33,7 +33,7 @@ CREATE FUNCTION pgbroker.clock()
  STABLE PARALLEL SAFE
 AS $function$ select statement_timestamp() $function$;
 REVOKE ALL ON FUNCTION pgbroker.clock() FROM PUBLIC;
-COMMENT ON FUNCTION pgbroker.clock() IS 'django_pgbroker migration 43';
+COMMENT ON FUNCTION pgbroker.clock() IS 'django_pgbroker migration 44';
 
 -- One row for each unfinished job, with its state and lease. This is the most frequently written table.
 CREATE TABLE pgbroker.job (
@@ -88,6 +88,7 @@ CREATE INDEX job_expiring ON pgbroker.job (expires_at, id) WHERE state <> 1 AND 
 CREATE INDEX job_fair ON pgbroker.job (queue_id, fair_tenant_id, claim_order, id) WHERE state = 0 AND fair_tenant_id IS NOT NULL;
 CREATE INDEX job_group ON pgbroker.job (run_group_id, id) WHERE run_group_id IS NOT NULL;
 CREATE INDEX job_parked ON pgbroker.job (parked_on, claim_order, id) WHERE state = 4;
+CREATE INDEX job_parked_fair ON pgbroker.job (parked_on, fair_tenant_id, claim_order, id) WHERE state = 4 AND fair_tenant_id IS NOT NULL;
 CREATE INDEX job_running ON pgbroker.job (id) WHERE state = 1;
 CREATE INDEX job_sequence ON pgbroker.job (sequence_id, id) WHERE sequence_id IS NOT NULL;
 CREATE INDEX job_sequence_commit ON pgbroker.job (sequence_id, transaction_id, id) WHERE sequence_id IS NOT NULL AND transaction_id IS NOT NULL;
@@ -519,7 +520,7 @@ CREATE TABLE pgbroker.job_limit (
 );
 CREATE INDEX job_limit_target ON pgbroker.job_limit (scope, target_id, kind);
 
--- One row for each job type that a limit covers.
+-- One row for each job type that a limit covers, or that has chunk_wait.
 CREATE TABLE pgbroker.limit_job_type (
     id bigint NOT NULL GENERATED ALWAYS AS IDENTITY,
     limit_id bigint NOT NULL,
@@ -530,11 +531,13 @@ CREATE TABLE pgbroker.limit_job_type (
     cost integer NOT NULL,
     cost_argument text,
     is_per_tenant boolean NOT NULL,
+    has_cost boolean NOT NULL DEFAULT false,
+    pauses_on_retry_after boolean NOT NULL DEFAULT false,
     CONSTRAINT limit_job_type_key UNIQUE (job_type_id, limit_id),
     CONSTRAINT limit_job_type_pkey PRIMARY KEY (id)
 );
 
--- One row for each key of a limit or sequence that is in use, with its running jobs or tokens.
+-- One row for each key of a limit, sequence or chunk that is in use, with its running jobs or tokens.
 CREATE TABLE pgbroker.limit_key (
     id bigint NOT NULL,
     limit_id bigint,
@@ -551,6 +554,10 @@ CREATE TABLE pgbroker.limit_key (
     first_job_id bigint,
     open_transaction_ids bigint[],
     next_transaction_id bigint,
+    paused_until timestamp with time zone,
+    turns jsonb,
+    last_tenant_id bigint,
+    leader_id bigint,
     CONSTRAINT limit_key_pkey PRIMARY KEY (id)
 ) WITH (autovacuum_vacuum_scale_factor=0.02, autovacuum_vacuum_threshold=1000, autovacuum_vacuum_cost_delay=1, fillfactor=10);
 CREATE INDEX limit_key_due ON pgbroker.limit_key (wake_queue_id, wake_at) WHERE wake_at IS NOT NULL;

@@ -21,12 +21,18 @@ values ('slots', 1, 1, 2, null, null), ('rate', 2, 1, 1, 60, 20);
 insert into pgbroker.limit_job_type (limit_id, job_type_id, key_pattern, key_arguments, defaults, cost, is_per_tenant)
 select id, {job_type}, '', '[]', '{{}}', 1, kind = 1 from pgbroker.job_limit;
 insert into pgbroker.limit_key (id, key) select number, '' from generate_series(1, 10000) as number;
+update pgbroker.limit_key set limit_id = 2, tokens = 20 where id = 11;
 update pgbroker.job
 set tenant_id = case when id % 100 = 0 then 2 + id / 100 % 50 else 1 end,
     fair_tenant_id = case when id % 100 = 0 then 2 + id / 100 % 50 else 1 end,
     sequence_id = case when id % 3 = 0 then 1 + id % 10 end
 where state = 0;
 update pgbroker.job set state = 4, parked_reason = 1, parked_on = 11 + id % 5 where state = 0 and id % 4 = 1;
+"""
+
+CHUNKS = """
+insert into pgbroker.limit_job_type (limit_id, job_type_id, key_pattern, key_arguments, defaults, cost, is_per_tenant)
+select distinct -job_type_id, job_type_id, '', '[]'::jsonb, '{}'::jsonb, 0, true from pgbroker.limit_job_type
 """
 
 
@@ -58,7 +64,7 @@ def environment(request, django_db_setup, django_db_blocker):
 def test_rows_read_are_bounded_by_the_batch(environment, claim, mode):
     gateway = environment.internal
     params = {
-        **environment.work.params["claim_jobs"], "after_tenant": 7, "phase": 0.5, "default_weight": 10, "after": 0,
+        **environment.work.params["claim_jobs"], "after_tenant": 7, "phase": 0.5, "after": 0,
         "key_ids": "{1,2,11,12}", "queue_ids": f"{{{environment.tables.job_rows.queue}}}", "idle_seconds": 0.0,
         "unused_ids": "{13}", "starts_at": 0.0, "ends_at": 1.0, "most": 10, "due_from": 0.0, **BOUNDS,
         "is_bounded": "bound" in claim, "due_seconds": 1.0, "takes_first": True,
@@ -85,3 +91,24 @@ def test_rows_read_are_bounded_by_the_batch(environment, claim, mode):
 
     assert parked > 0
     assert refunded
+
+
+@pytest.mark.parametrize("mode", ["custom", "generic"])
+def test_gathering_a_chunk_reads_an_amount_proportional_to_its_size(environment, mode):
+    gateway = environment.internal
+    params = {
+        **environment.work.params["claim_jobs"], "size": BATCH, "wait_seconds": 0.0, "is_bounded": False,
+        "seconds": "{1}", **{name: environment.work.params["acknowledge_jobs"][name] for name in ("ids", "tokens")},
+    }  # fmt: skip
+    gateway.connection.execute(f"set plan_cache_mode = force_{mode}_plan")
+
+    with gateway.connection.transaction(force_rollback=True):
+        gateway.connection.execute(CHUNKS, prepare=False)
+        for name in ("pause_limit_keys", "claim_jobs", "lock_job_keys", "gather_chunk", "admit_jobs"):
+            prepare(gateway, name)
+            plan = run_and_explain(gateway, name, params)
+            gateway.connection.execute(f"deallocate {name}", prepare=False)
+            assert sum(plan.rows.values()) <= MAX_ROWS, (name, plan.rows, plan.indexes)
+        [(parked,)] = gateway.connection.execute("select count(*) from pgbroker.job where parked_reason = 7")
+
+    assert parked > 0

@@ -16,6 +16,10 @@ INDEXES = {
     "job_due": ("(queue_id, available_at, id) WHERE (state = 2)", "A poll cycle promotes the jobs that are due."),
     "job_blocked": ("(id) WHERE (state = 3)", "Blocked jobs are counted and repaired without reading the backlog."),
     "job_parked": ("(parked_on, claim_order, id) WHERE (state = 4)", "A key with room wakes its first parked jobs."),
+    "job_parked_fair": (
+        "(parked_on, fair_tenant_id, claim_order, id) WHERE ((state = 4) AND (fair_tenant_id IS NOT NULL))",
+        "The tenants of a fair queue take turns on a key.",
+    ),
     "job_expiring": (
         "(expires_at, id) WHERE ((state <> 1) AND (expires_at < 'infinity'::timestamp with time zone))",
         "Maintenance expires waiting jobs.",

@@ -46,6 +46,7 @@ class CircuitBreaker:
         probes: The number of probe jobs, from 1 to 100.
         resource: A name such as `"stripe"`. Job types with the same resource share one breaker. With `None`, the
             breaker guards only its own job type or queue.
+        pause_on_retry_after: Whether one error with a `Retry-After` opens the breaker for that long, up to an hour.
 
     Raises:
         ConfigurationError: A value is invalid.
@@ -65,6 +66,7 @@ class CircuitBreaker:
     share: float = 0.5
     probes: int = 1
     resource: str | None = None
+    pause_on_retry_after: bool = False
 
     def __post_init__(self) -> None:
         make_fields_plain(self)
@@ -74,6 +76,10 @@ class CircuitBreaker:
             _read_period("open_for", self.open_for)
             _read_period("window", self.window)
             _check_resource(self.resource)
+            if not isinstance(self.pause_on_retry_after, bool):
+                raise InvalidOption(
+                    f"pause_on_retry_after must be True or False, got {show_value(self.pause_on_retry_after)}."
+                )
             is_number = isinstance(self.share, int | float) and not isinstance(self.share, bool)
             if not is_number or not 0 < self.share <= 1:
                 raise InvalidOption(f"share must be greater than 0 and at most 1, got {show_value(self.share)}.")

@@ -8,6 +8,7 @@ from email.utils import parsedate_to_datetime
 from itertools import islice
 from typing import Any
 
+from django_pgbroker.domain.errors import QuotaExceeded
 from django_pgbroker.domain.failures.backoff import MAX_DELAY_SECONDS
 
 _HEADER = "Retry-After"
@@ -17,6 +18,9 @@ _MAX_CHAIN_LENGTH = 10
 #: The largest fraction added to the requested delay, so that jobs that failed together are not retried together.
 _JITTER = 0.1
 
+#: One wrong header must not stop a whole limit for longer.
+_MAX_PAUSE_SECONDS = 3600.0
+
 
 def apply_retry_after(seconds: float, error: BaseException, draw: Callable[[], float]) -> float:
     """Extend a retry delay to the one that the server requested, plus up to 10% jitter and at most a year."""
@@ -24,6 +28,17 @@ def apply_retry_after(seconds: float, error: BaseException, draw: Callable[[], f
     if requested is None or requested <= 0:
         return seconds
     return max(seconds, min(requested * (1 + _JITTER * draw()), MAX_DELAY_SECONDS))
+
+
+def find_pause(error: BaseException) -> float:
+    """Return how long an error pauses the limits and breakers with ``pause_on_retry_after``, or 0.
+
+    A tenant's own enqueue quota says nothing about the service that they guard.
+    """
+    seconds = find_retry_after(error)
+    if not seconds or any(isinstance(each, QuotaExceeded) for each in _chain(error)):
+        return 0.0
+    return min(seconds, _MAX_PAUSE_SECONDS)
 
 
 def find_retry_after(error: BaseException) -> float | None:

@@ -1,6 +1,7 @@
 """Turn the limits in ``@job`` and the settings into named limits, as the database stores them."""
 
 from collections.abc import Iterator, Mapping
+from operator import attrgetter
 from typing import NamedTuple
 
 from django_pgbroker.domain.arguments import HandlerSignature
@@ -47,6 +48,9 @@ class Limit(NamedTuple):
     cost: int = 1
     cost_argument: str | None = None
     is_per_tenant: bool = False
+    #: Whether each job of a gathered chunk adds its cost. Otherwise the chunk counts as one job.
+    has_cost: bool = False
+    pauses_on_retry_after: bool = False
 
     @classmethod
     def on(cls, scope: LimitScope, target: str, value: LimitValue) -> "Limit":
@@ -102,18 +106,19 @@ def _read_limit(job_type: str, signature: HandlerSignature, rule: Concurrency | 
         cost = KeyTemplate.parse("cost", rule.cost)
         cost.check("cost", signature)
         defaults |= cost.defaults(signature)
-        limit = limit._replace(cost_argument=cost.names[0])
-    elif isinstance(rule, RateLimit):
-        limit = limit._replace(cost=int(rule.cost))
-    return limit._replace(defaults=defaults)
+        limit = limit._replace(cost_argument=cost.names[0], has_cost=True)
+    elif isinstance(rule, RateLimit) and rule.cost is not None:
+        limit = limit._replace(cost=int(rule.cost), has_cost=True)
+    return limit._replace(defaults=defaults, pauses_on_retry_after=rule.pause_on_retry_after)
 
 
 def check_shared_limits(limits: tuple[Limit, ...], others: tuple[Limit, ...]) -> None:
     """Raise ``ConfigurationError`` if two job types declare the same limit with different values."""
+    shared = attrgetter("value", "is_per_tenant", "pauses_on_retry_after")
     for limit in limits:
         for other in others:
             is_same = (limit.name, limit.value.kind) == (other.name, other.value.kind)
-            if is_same and (limit.value, limit.is_per_tenant) != (other.value, other.is_per_tenant):
+            if is_same and shared(limit) != shared(other):
                 raise ConfigurationError(
                     f"Job types {other.target!r} and {limit.target!r} declare the {limit.value.kind.label} limit "
                     f"{limit.name!r} with different values. Define the limit once and use it for both."

@@ -44,6 +44,8 @@ class Concurrency:
         key: A template such as `"{account_id}"`. The limit applies to each key separately.
         name: Job types that use the same name share the limit.
         per_tenant: Whether the limit applies to each tenant separately.
+        pause_on_retry_after: Whether an error with a `Retry-After` pauses all jobs with the same key for that long, up
+            to an hour.
 
     Examples:
         ```python
@@ -57,6 +59,7 @@ class Concurrency:
     _: KW_ONLY
     name: str | None = None
     per_tenant: bool = False
+    pause_on_retry_after: bool = False
 
     def __post_init__(self) -> None:
         make_fields_plain(self)
@@ -76,8 +79,10 @@ class RateLimit:
         name: Job types that use the same name share the limit.
         burst: How many jobs can start at once after an idle time.
         cost: How many starts one job counts as. Pass an integer, or a template such as `"{recipients}"` that names an
-            argument with a numeric value.
+            argument with a numeric value. By default a job counts as one, and so does a whole chunk with `chunk_wait`.
         per_tenant: Whether the limit applies to each tenant separately.
+        pause_on_retry_after: Whether an error with a `Retry-After` pauses all jobs with the same key for that long, up
+            to an hour.
 
     Examples:
         ```python
@@ -92,8 +97,9 @@ class RateLimit:
     key: str | None = None
     name: str | None = None
     burst: int = 1
-    cost: int | str = 1
+    cost: int | str | None = None
     per_tenant: bool = False
+    pause_on_retry_after: bool = False
 
     def __post_init__(self) -> None:
         make_fields_plain(self)
@@ -103,7 +109,7 @@ class RateLimit:
             if not _MIN_PERIOD_SECONDS <= self.per_seconds <= _MAX_PERIOD_SECONDS:
                 raise InvalidOption(f"per must be between 0.01 seconds and 366 days, got {show_value(self.per)}.")
             if not isinstance(self.cost, str):
-                read_integer("cost", self.cost, 1, MAX_RATE)
+                read_count("cost", self.cost, MAX_RATE)
             elif KeyTemplate.parse("cost", self.cost).pattern != "%s":
                 raise InvalidOption(f'cost must be an integer or one argument, such as "{{count}}", got {self.cost!r}.')
             _check_sharing(self)
@@ -117,8 +123,9 @@ class RateLimit:
 def _check_sharing(rule: Concurrency | RateLimit) -> None:
     if rule.key is not None:
         KeyTemplate.parse("key", rule.key)
-    if not isinstance(rule.per_tenant, bool):
-        raise InvalidOption(f"per_tenant must be True or False, got {show_value(rule.per_tenant)}.")
+    for option in ("per_tenant", "pause_on_retry_after"):
+        if not isinstance(value := getattr(rule, option), bool):
+            raise InvalidOption(f"{option} must be True or False, got {show_value(value)}.")
     if rule.name is None:
         return
     try:
@@ -133,7 +140,9 @@ def read_plain_rate(option: str, value: object) -> RateLimit | None:
     """Return the rate limit of a queue or a tenant, which has no arguments to build a key or a cost from."""
     if value is None:
         return None
-    if not isinstance(value, RateLimit) or value != RateLimit(value.limit, value.per, burst=value.burst):
+    if not isinstance(value, RateLimit) or value not in (
+        RateLimit(value.limit, value.per, burst=value.burst, cost=cost) for cost in (None, 1)
+    ):
         raise InvalidOption(
             f"{option} must be a RateLimit with only limit, per and burst, such as RateLimit(100, per=60), got "
             f"{show_value(value)}."

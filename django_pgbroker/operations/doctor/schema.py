@@ -31,6 +31,7 @@ EXPECTED_INDEXES = {
         "job_fair",
         "job_group",
         "job_parked",
+        "job_parked_fair",
         "job_running",
         "job_sequence",
         "job_sequence_commit",

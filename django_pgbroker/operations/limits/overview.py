@@ -80,6 +80,7 @@ class LimitWait:
         is_full: ``False`` if the job is still parked although it could start now.
         next_token_seconds: The time until a rate limit has enough tokens for a job like this one.
         earlier_job: The job in the sequence that has to finish first.
+        paused_seconds: The time until the key's pause after a ``Retry-After`` ends.
     """
 
     limit: Any
@@ -87,6 +88,7 @@ class LimitWait:
     is_full: bool
     next_token_seconds: float | None = None
     earlier_job: Any = None
+    paused_seconds: float | None = None
 
 
 def read_usage(limits: Iterable[Any], shown: int = 1, using: str | None = None) -> list[LimitOverview]:
@@ -182,4 +184,4 @@ def _limit_wait(limit: Any, row: JobKeyRow) -> LimitWait:
         return LimitWait(limit, usage, is_full=limit.maximum == 0)
     missing = row.needed - row.room
     seconds = missing / row.tokens_per_second if row.tokens_per_second and missing > 0 else None
-    return LimitWait(limit, usage, missing > 0, seconds)
+    return LimitWait(limit, usage, missing > 0, seconds, paused_seconds=row.paused_seconds)

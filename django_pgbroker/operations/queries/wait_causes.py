@@ -28,6 +28,7 @@ class WaitCause(StrEnum):
     BREAKER = auto()
     QUARANTINE = auto()
     LIMIT = auto()
+    CHUNK = auto()
     ENCRYPTION_KEY = auto()
     DEPLOY = auto()
     CONNECTION = auto()
@@ -45,6 +46,7 @@ _BY_PARKED_REASON = {
     ParkedReason.SEQUENCE: WaitCause.LIMIT,
     ParkedReason.QUARANTINE: WaitCause.QUARANTINE,
     ParkedReason.BREAKER: WaitCause.BREAKER,
+    ParkedReason.CHUNK: WaitCause.CHUNK,
 }
 
 

@@ -47,6 +47,7 @@ _TEXTS = {
     WaitCause.DEPENDENCIES: (gettext_noop("Its dependencies have not all finished."), ""),
     WaitCause.BREAKER: (gettext_noop("A circuit breaker is open."), "pgbroker_breakers list"),
     WaitCause.QUARANTINE: (gettext_noop("The job, its job type or its error is quarantined."), ""),
+    WaitCause.CHUNK: (gettext_noop("It is waiting for its chunk to fill, or for a limit to let the chunk start."), ""),
     WaitCause.LIMIT: (gettext_noop("A limit or an earlier job in its sequence is holding it back."), ""),
     WaitCause.ENCRYPTION_KEY: (
         gettext_noop("The last worker had no key for its sensitive arguments. Check ENCRYPTION_KEYS."),

@@ -17,6 +17,8 @@ _HEAD = 1_000
 class Counts(NamedTuple):
     failures: int
     successes: int
+    #: If not 0, the breaker opens for at least this long.
+    pause_seconds: float = 0.0
 
 
 class CountedBreaker(NamedTuple):
@@ -106,6 +108,7 @@ def record_breaker_counts(gateway: Gateway, counts: Mapping[int, Counts]) -> lis
         "ids": array_of_integers(ids),
         "failures": array_of_integers(counts[each].failures for each in ids),
         "successes": array_of_integers(counts[each].successes for each in ids),
+        "pauses": "{" + ",".join(repr(counts[each].pause_seconds) for each in ids) + "}",
     }
     return [CountedBreaker._make(row) for row in gateway.fetch("record_breaker_counts", params)]
 

@@ -75,19 +75,22 @@ from changes;
 
 -- name: record_breaker_counts
 -- purpose: add a worker's failure and success counts to breakers, and open those that reach their threshold
--- params:  ids bigint[] (sorted, unique), and by the same position: failures bigint[], successes bigint[]
+-- params:  ids bigint[] (sorted, unique), and by the same position: failures bigint[], successes bigint[], pauses float8[]
+--          (the seconds of a Retry-After, or 0)
 -- returns: id, name, whether this opened it, the reason; no row for a breaker that is locked or deleted
 -- locks:   breaker rows by id, skipping locked rows; the worker keeps those counts and retries
 -- index:   breaker_pkey
 -- The sliding window has two halves, the current and the previous one. Late counts go to the half in which they arrive.
 -- Nothing is counted while a breaker is open or half-open, because maintenance evaluates its probes instead.
+-- A pause opens it in any state, and only ever postpones its probes. One that an operator holds open has none.
 with held as materialized (
     select
         *,
         pgbroker.clock() - window_began_at >= window_seconds / 2 * interval '1 second' as is_half_over,
         pgbroker.clock() - window_began_at >= window_seconds * interval '1 second' as is_over,
         (%(failures)s::bigint[])[array_position(%(ids)s::bigint[], id)] as failures,
-        (%(successes)s::bigint[])[array_position(%(ids)s::bigint[], id)] as successes
+        (%(successes)s::bigint[])[array_position(%(ids)s::bigint[], id)] as successes,
+        (%(pauses)s::float8[])[array_position(%(ids)s::bigint[], id)] as pause
     from pgbroker.breaker
     where id = any (%(ids)s::bigint[])
     order by id
@@ -95,7 +98,7 @@ with held as materialized (
 ),
 rolled as materialized (
     select
-        id, state, failures, failure_count, failure_share, window_seconds, open_seconds,
+        id, state, failures, pause, failure_count, failure_share, window_seconds, open_seconds,
         case
             when is_over then pgbroker.clock()
             when is_half_over then window_began_at + window_seconds / 2 * interval '1 second'
@@ -107,20 +110,27 @@ rolled as materialized (
         case when is_half_over then 0 else window_successes end + successes as now_successes
     from held
 ),
-judged as materialized (
+tested as materialized (
     select
         *,
         state = {{ breaker.closed }}
             and failures > 0
             and before_failures + now_failures >= failure_count
             and before_failures + now_failures
-                >= failure_share * (before_failures + now_failures + before_successes + now_successes) as opens,
-        concat(
+                >= failure_share * (before_failures + now_failures + before_successes + now_successes) as trips
+    from rolled
+),
+judged as materialized (
+    select
+        *,
+        trips or (pause > 0 and state <> {{ breaker.open }}) as opens,
+        pgbroker.clock() + make_interval(secs => greatest(pause, case when trips then open_seconds end)) as opens_until,
+        case when trips then concat(
             before_failures + now_failures, ' of ',
             before_failures + now_failures + before_successes + now_successes, ' calls failed within ',
             window_seconds, ' s'
-        ) as reason
-    from rolled
+        ) else concat('a call was answered with a Retry-After of ', round(pause::numeric, 1)::float8, ' s') end as reason
+    from tested
 ),
 counted as (
     update pgbroker.breaker as breaker
@@ -129,19 +139,19 @@ counted as (
         window_successes = judged.now_successes,
         before_failures = judged.before_failures,
         before_successes = judged.before_successes,
-        state = case when judged.opens then {{ breaker.open }} else {{ breaker.closed }} end,
+        state = case when judged.opens then {{ breaker.open }} else breaker.state end,
         changed_at = case when judged.opens then pgbroker.clock() else breaker.changed_at end,
         changed_by = case when judged.opens then null else breaker.changed_by end,
         change_reason = case when judged.opens then judged.reason else breaker.change_reason end,
-        probes_at = case when judged.opens then pgbroker.clock() + judged.open_seconds * interval '1 second' end,
+        probes_at = case when judged.opens or breaker.probes_at < opens_until then opens_until else breaker.probes_at end,
         probe_ids = '{}'
     from judged
-    where breaker.id = judged.id and judged.state = {{ breaker.closed }}
+    where breaker.id = judged.id and (judged.state = {{ breaker.closed }} or pause > 0)
     returning breaker.id
 ),
 noted as (
     insert into pgbroker.breaker_change (breaker_id, from_state, to_state, reason)
-    select id, {{ breaker.closed }}, {{ breaker.open }}, reason
+    select id, state, {{ breaker.open }}, reason
     from judged
     where opens
 )

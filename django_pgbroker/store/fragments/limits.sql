@@ -8,11 +8,20 @@
 from pgbroker.limit_key where limit_key.id between $1 and $1 order by limit_key.id desc limit 1
 
 
+-- fragment: has_parked_leader
+-- Whether the first job of the next chunk of the row "limit_key" is waiting for a limit.
+(
+    select parked_on > 0 and parked_on <> limit_key.id and queue_id = limit_key.wake_queue_id
+    from pgbroker.job
+    where job.id = limit_key.leader_id
+) is true
+
+
 -- fragment: job_keys
 -- The keys that the jobs in the bigint[] $1 need, one row per job and key: job_id, position (in $1), key_id, limit_id (null
 -- for a sequence), tenant_id (null if tenants share the key), key and cost.
 -- A tenant's own limit replaces the limit of the same kind for every tenant. Each "exists" runs once and saves a
--- probe per job.
+-- probe per job. A negative limit_id is the key on which jobs wait for their chunk (see chunks.sql).
 select
     job.id as job_id, wanted.position,
     coalesce({{ key_id(needed.limit_id, coalesce(needed.tenant_id, 0), needed.key) }}, job.sequence_id) as key_id,
@@ -24,7 +33,7 @@ cross join lateral (
 cross join lateral (
     select
         limit_id, case when is_per_tenant then job.tenant_id end as tenant_id,
-        {{ limit_key_text(given) }} as key,
+        case when limit_id < 0 then job.queue_id || ':' else '' end || {{ limit_key_text(given) }} as key,
         case when jsonb_typeof(given -> cost_argument) = 'number' or (
             given -> 'pgbroker.types' ->> cost_argument = 'decimal'
             and given ->> cost_argument ~ '^-?[0-9]{1,99}([.][0-9]{1,99})?(E[+-][0-9]{1,2})?$'
@@ -38,7 +47,7 @@ cross join lateral (
         end as given
         offset 0
     ) as payload
-    where job_type_id = job.job_type_id
+    where job_type_id = job.job_type_id and (limit_id > 0 or job.sequence_id is null)
     union all
     select id, null, '', 1
     from pgbroker.job_limit
@@ -73,20 +82,28 @@ hashtextextended(($1)::text || ':' || ($2)::text || ':' || ($3), 0) & 9223372036
 -- kind is 0 for a sequence. room is the number of free slots or tokens, and burst the most tokens that a job waits for.
 -- A bucket holds 20 ms of tokens beyond its burst, so that a late poll loses none, and the period is 20 ms longer to pay
 -- for them. abs() keeps a clock that was set back from freezing the bucket.
+-- A paused key has no room, even for a job that costs nothing, and its bucket starts again with one token.
+-- A chunk's key has room for one job whenever gather_chunk should look at it again.
 -- parked_from is a lower bound for parked_jobs, and oldest_id is the lowest ID in a sequence.
 select
     limit_key.id, coalesce(job_limit.kind, 0) as kind, job_limit.scope, job_limit.target_id, running.job_ids,
-    bucket.rate, coalesce(job_limit.burst, 1) as burst, next_cost, wake_at, wake_queue_id,
-    case
+    bucket.rate, coalesce(job_limit.burst, 1) as burst, case when limit_id < 0 then 1 else next_cost end as next_cost,
+    wake_at, wake_queue_id,
+    least(case
         when limit_id is null then 1 - cardinality(running.job_ids)
         when job_limit.kind = {{ limit.concurrency }} then job_limit.maximum - cardinality(running.job_ids)
         when job_limit.kind = {{ limit.rate }} then least(
             job_limit.burst + bucket.rate * 0.02,
             tokens + bucket.rate * abs(date_part('epoch', pgbroker.clock() - used_at))
         )
+        when limit_id < 0 then ((wake_at > pgbroker.clock() or {{ has_parked_leader }}) is not true)::int
         else 'infinity'
-    end::float8 as room,
-    limit_id is null as is_sequence,
+    end::float8, case
+        when paused_until > pgbroker.clock() then -0.000001
+        else 1 + bucket.rate * date_part('epoch', pgbroker.clock() - paused_until)
+    end) as room,
+    limit_id is null as is_sequence, (limit_id < 0) is true as is_chunk,
+    case when paused_until > pgbroker.clock() then paused_until end as paused_until, turns, last_tenant_id,
     case when oldest.id is not null then {{ sequence_head(limit_key.id, oldest.id) }} end as head_id,
     used_at, row_version, parked_from, oldest.id as oldest_id
 from unnest($1) as wanted_key (id)
@@ -177,13 +194,17 @@ case when next_transaction_id <= {{ next_transaction_id }} then least(
 end
 
 
+-- fragment: is_parked_on
+-- Whether the row "job" is parked on the key $1, from the claim_order $2. Jobs of paused queues can't use a slot.
+state = {{ job.parked }} and parked_on = $1 and claim_order >= $2
+and queue_id <> all (array(select queue.id from pgbroker.queue where paused_at is not null))
+
+
 -- fragment: parked_jobs
--- The jobs that are parked on the key $1, from the claim_order $2, in the order in which they are woken. Jobs of paused
--- queues can't use a slot.
-select id, claim_order, queue_id
+-- The jobs that are parked on the key $1, from the claim_order $2, in claim order.
+select id, claim_order, queue_id, fair_tenant_id
 from pgbroker.job
-where state = {{ job.parked }} and parked_on = $1 and claim_order >= $2
-  and queue_id <> all (array(select queue.id from pgbroker.queue where paused_at is not null))
+where {{ is_parked_on($1, $2) }}
 order by claim_order, id
 
 

@@ -21,14 +21,23 @@ class Admission(NamedTuple):
     """The cursors of an admission. ``claims`` is read with ``read_claimed_jobs``, and ``woken`` with ``read_woken``."""
 
     busy_keys: psycopg.Cursor[Any]
+    gathered: psycopg.Cursor[Any] | None
     claims: psycopg.Cursor[Any]
     woken: psycopg.Cursor[Any]
 
 
-def send_admit_jobs(gateway: Gateway, worker_id: int, lease_seconds: float, *, is_bounded: bool = False) -> Admission:
+def send_admit_jobs(
+    gateway: Gateway,
+    worker_id: int,
+    lease_seconds: float,
+    *,
+    is_bounded: bool = False,
+    gather: Callable[[], psycopg.Cursor[Any]] | None = None,
+) -> Admission:
     """Lease or park the jobs that the previous claim of this transaction handed over. This never waits for a lock."""
     return Admission(
         gateway.send("lock_job_keys"),
+        gather() if gather else None,
         gateway.send("admit_jobs", {"worker_id": worker_id, "lease_seconds": lease_seconds}),
         gateway.send("wake_parked_jobs", {"is_bounded": is_bounded}),
     )
@@ -88,6 +97,8 @@ def read_poll_status(cursor: psycopg.Cursor[Any], admission: Admission | None) -
         return status
     [(busy_keys,)] = admission.busy_keys.fetchall()
     parked, without_slot, *parked_types = not_admitted
+    if admission.gathered is not None:
+        parked += admission.gathered.fetchall()[0][0]
     return status._replace(
         parked=parked, without_slot=without_slot, busy_keys=busy_keys, parked_type_ids=frozenset(parked_types)
     )

@@ -41,7 +41,7 @@ locked as materialized (
 ),
 created as (
     insert into pgbroker.limit_key (id, limit_id, tenant_id, key)
-    select key_id, limit_id, tenant_id, left(key, 200)
+    select key_id, limit_id, tenant_id, case when limit_id < 0 then '' else left(key, 200) end
     from wanted
     where case when key_id not in (select id from locked) and (select id {{ find_key(key_id) }}) is null then
         pg_try_advisory_xact_lock(hashtext('pgbroker.limit_key'), (key_id & 15)::int)
@@ -64,33 +64,44 @@ from (
 -- purpose: lease the handed-over jobs that fit on all their keys, and park those that wait for a full key
 -- params:  lease_seconds float8, worker_id bigint
 -- returns: one ClaimedJob per row, unordered
--- moves:   pending -> running | parked
+-- moves:   pending -> running | parked, parked -> running
 -- locks:   nothing new; the claim holds the jobs, and lock_job_keys the keys
 -- index:   job_pkey, limit_key_pkey
 -- A job is parked only on a key that this transaction has locked, so the next transaction to free the key will see it.
 -- Any other job stays pending. That includes a job behind its queue's own limit, which delays nothing that could run.
 -- The keys that are passed on to wake_parked_jobs need a timer, or have room that a job could not use.
+-- The jobs of a chunk from gather_chunk are leased with its first job, which stands for them on its keys.
 with held as materialized (
-    select usage.*, first.claim_order as first_parked_order, first.id as first_parked_id
+    select usage.*, first.turn as first_turn, first.claim_order as first_parked_order, first.id as first_parked_id
     from (
-        {{ key_usage({{ passed('pgbroker.held_keys', bigint[]) }}, true) }}
+        select *, {{ waiting_tenants(found) }} as waiting_tenants
+        from ({{ key_usage({{ passed('pgbroker.held_keys', bigint[]) }}, true) }}) as found
+        offset 0
     ) as usage
     left join lateral (
-        select * from ({{ parked_jobs(usage.id, usage.parked_from) }} limit 1) as parked
-        where usage.kind = {{ limit.rate }}
+        select * from ({{ parked_in_turn(usage, 1) }} limit 1) as parked
+        where usage.parked_from < 'infinity' and (usage.kind = {{ limit.rate }} or usage.waiting_tenants <> '{}')
         offset 0
     ) as first on true
 ),
-demand as materialized (
+chunk as materialized (
+    select ids, ids[1] as leader_id from (select {{ passed('pgbroker.chunk', bigint[]) }} as ids) as passed_on
+),
+wanted as materialized (
     select
-        needed.*, kind, scope, room, job_ids, next_cost, row_version, parked_from, oldest_id,
+        needed.*, kind, scope, room, job_ids, next_cost, row_version, parked_from, oldest_id, is_chunk, paused_until,
         held.id is not null as is_held, least(cost, burst) as price,
-        sum(cost) over (partition by key_id order by position) - cost as cost_ahead,
+        case when kind > 0 and scope <> {{ scope.queue }} then
+            (select coalesce(fair_tenant_id, 0) from pgbroker.job where job.id = job_id)
+        end as tenant_id,
         case
             when is_sequence then job_id > head_id
-            -- Otherwise new, cheap jobs could take every token from an expensive one.
-            when first_parked_id is not null then
-                ((select claim_order from pgbroker.job where job.id = job_id), job_id) > (first_parked_order, first_parked_id)
+            -- Otherwise new, cheap jobs could take every token from an expensive one, or from another tenant.
+            when first_parked_id is not null then (
+                select ({{ turn(held, coalesce(fair_tenant_id, 0), 0) }}, claim_order, job.id) > (first_turn, first_parked_order, first_parked_id)
+                from pgbroker.job
+                where job.id = job_id
+            )
             else false
         end as is_out_of_turn
     from unnest(
@@ -101,11 +112,15 @@ demand as materialized (
     -- A full join can't become a nested loop, whatever the estimates.
     full join held on held.id = key_id
 ),
+demand as materialized (
+    select *, sum(cost) filter (where not is_out_of_turn) over (partition by key_id order by position) - cost as cost_ahead
+    from wanted
+),
 fitting as materialized (
     select
         job_id, row_number() over (order by min(position)) as rank,
         array_agg(key_id) filter (where kind <> {{ limit.rate }}) as key_ids,
-        bool_or(kind = {{ limit.rate }}) as needs_free_slot
+        bool_or(kind = {{ limit.rate }} or is_chunk) as needs_free_slot
     from demand
     group by job_id
     having bool_and(is_held and not is_out_of_turn and room - cost_ahead >= price)
@@ -144,10 +159,42 @@ parked as (
     where id = any ((select ids from parking)::bigint[])
     returning id, job_type_id, parked_on, claim_order
 ),
+served as materialized (
+    select key_id, jsonb_object_agg(tenant_id, used) as used
+    from (
+        select key_id, tenant_id, sum(cost) / {{ tenant_weight(tenant_id) }} as used
+        from decided
+        where is_admitted and tenant_id is not null
+        group by key_id, tenant_id
+    ) as by_tenant
+    group by key_id
+),
+-- The clock of the turns moves to the lowest start among the served tenants.
+turned as materialized (
+    select jsonb_object_agg(held.id, next) as by_key
+    from (select * from served where used - '0' <> '{}' or key_id in (select id from held where turns is not null)) as served
+    full join held on held.id = key_id
+    cross join lateral (
+        select
+            jsonb_object_agg(tenant_id, ahead) filter (where ahead > 0) as turns,
+            coalesce(waiting_tenants[max(array_position(waiting_tenants, tenant_id)) filter (where is_served)], last_tenant_id) as last
+        from (
+            select tenant_id, is_served, start + coalesce((used ->> tenant_id::text)::float8, 0) - min(start) filter (where is_served) over () as ahead
+            from (
+                select tenant_id, used ? tenant_id::text as is_served, coalesce((turns ->> tenant_id::text)::float8, 0) as start
+                from (select unnest(waiting_tenants || 0::bigint) union select jsonb_object_keys(used)::bigint) as tenants (tenant_id)
+            ) as starts
+        ) as moved
+        where used is not null
+    ) as next
+    where key_id is not null
+),
 saved as (
     update pgbroker.limit_key
     set job_ids = changed.job_ids, tokens = changed.tokens, next_cost = changed.next_cost,
         used_at = pgbroker.clock(),
+        turns = nullif(coalesce((select by_key from turned) -> key_id::text -> 'turns', turns), 'null'),
+        last_tenant_id = coalesce(((select by_key from turned) -> key_id::text ->> 'last')::bigint, last_tenant_id),
         parked_from = least(
             case when changed.parked_from < 'infinity' then (
                 select claim_order
@@ -175,23 +222,32 @@ saved as (
     ) as changed
     where limit_key.ctid = changed.row_version
 ),
+starting as materialized (
+    select job_id, key_ids, has_free_slot, (select leader_id from chunk where leader_id = job_id) as follows from admitted
+    union all
+    select unnest(ids[2:]), null, true, leader_id from chunk where leader_id in (select job_id from admitted)
+),
 leased as (
-    {{ lease_jobs(
-        id = any (array(select job_id from admitted)),
-        case when suspicion = 0 and id in (select job_id from admitted where has_free_slot) then pgbroker.clock() end
-    ) }}
+    update pgbroker.job as job
+    {{ set_lease(case when suspicion = 0 and id in (select job_id from starting where has_free_slot) then pgbroker.clock() end) }},
+        parked_reason = null,
+        parked_on = null
+    where id = any (array(select job_id from starting))
+    returning {{ leased_columns }}
 ),
 claimed as (
-    select leased.*, key_ids from leased full join admitted on job_id = leased.id
+    select leased.*, key_ids, follows from leased full join starting on job_id = leased.id
 )
-{{ claimed_jobs((select left_behind from slots), key_ids, null) }}
+{{ claimed_jobs((select left_behind from slots), key_ids, follows) }}
 where (
     select set_config(
         'pgbroker.held_keys',
         array(
             select distinct key_id
             from decided
-            where kind = {{ limit.rate }} or (room_left >= 1 and job_id in (select id from parked))
+            where case when is_chunk then is_admitted else
+                kind = {{ limit.rate }} or paused_until is not null or (room_left >= 1 and job_id in (select id from parked))
+            end
         )::text,
         true
     ) || set_config(
@@ -243,13 +299,15 @@ select set_config(
 --          reason to poll is that they are next in their sequences
 -- moves:   parked -> pending
 -- locks:   job rows, skipping locked rows; the transaction holds the keys
--- index:   limit_key_pkey, job_parked
+-- index:   limit_key_pkey, job_parked, job_parked_fair
 -- A woken job holds nothing. If another job takes the room first, it is parked again and keeps its place.
 -- Usage is read only for keys that may have parked jobs, have a timer, or are empty, as the key of a queue's limit is.
 -- Changing a timer adds a primary key entry, which checks every old version of the row. So with is_bounded, a key with 50
 -- or more tokens per second keeps a due timer for a second, and workers poll at a fixed interval meanwhile.
 with held as materialized (
-    select *, least(floor(greatest(room, 0) / greatest(next_cost, 0.001)), 1000)::bigint as jobs
+    select
+        *, least(floor(greatest(room, 0) / greatest(next_cost, 0.001)), 1000)::bigint as jobs,
+        {{ waiting_tenants(usage) }} as waiting_tenants
     from (
         {{ key_usage(
             {{ passed('pgbroker.held_keys', bigint[]) }},
@@ -257,11 +315,33 @@ with held as materialized (
         ) }}
     ) as usage
 ),
+lined_up as materialized (
+    select held.*, line.ids, line.queue_ids
+    from held
+    left join lateral (
+        select array_agg(id) as ids, array_agg(queue_id) as queue_ids
+        from ({{ parked_in_turn(held, held.jobs + 1) }}) as parked
+        where waiting_tenants <> '{}'
+    ) as line on true
+),
 first_in_line as materialized (
     select parked.id, is_sequence
-    from held
+    from lined_up as held
     cross join lateral ({{ parked_jobs(held.id, held.parked_from) }} limit held.jobs for no key update skip locked) as parked
-    where not is_sequence
+    where not is_sequence and ids is null
+    union all
+    select parked.id, is_sequence
+    from lined_up as held
+    cross join lateral (
+        select locked.id
+        from unnest(ids) as next (id)
+        cross join lateral (
+            select id from (select id, parked_on from pgbroker.job where job.id = next.id offset 0 for no key update skip locked) as job
+            where parked_on = held.id
+        ) as locked
+        limit held.jobs
+    ) as parked
+    where ids is not null
     union all
     select head.id, is_sequence
     from held
@@ -276,15 +356,18 @@ woken as (
 ),
 timers as materialized (
     select
-        row_version, wake_at as old_wake_at, wake_queue_id as old_queue_id, rate >= 50 * next_cost as is_frequent,
-        pgbroker.clock() + make_interval(secs => least(((jobs + 1) * next_cost - room) / rate + 0.0005, 3600)) as due_at,
+        row_version, wake_at as old_wake_at, wake_queue_id as old_queue_id, rate >= 50 * next_cost and paused_until is null as is_frequent,
+        case when paused_until is not null then paused_until else
+            pgbroker.clock() + make_interval(secs => least(((jobs + 1) * next_cost - room) / rate + 0.0005, 3600))
+        end as due_at,
         case
-            when rate is null then null
+            when rate is null and paused_until is null then null
             when scope = {{ scope.queue }} then case when jobs = 0 then target_id end
+            when ids is not null then queue_ids[held.jobs + 1]
             else (select (array_agg(queue_id))[held.jobs + 1] from ({{ parked_jobs(held.id, held.parked_from) }} limit held.jobs + 1) as parked)
         end as queue_id
-    from held
-    where rate is not null or wake_at is not null
+    from lined_up as held
+    where case when is_chunk then wake_at <= pgbroker.clock() else rate is not null or wake_at is not null or paused_until is not null end
 ),
 saved as (
     update pgbroker.limit_key
@@ -419,7 +502,7 @@ idle as materialized (
         {{ key_usage(array(select id from seen), true) }}
     ) as usage
     where cardinality(job_ids) = 0
-      and (rate is null or room >= burst)
+      and (rate is null or room >= burst) and paused_until is null
       and (select job.id from pgbroker.job where state = {{ job.parked }} and parked_on = usage.id order by claim_order, job.id limit 1) is null
 ),
 deleted as (

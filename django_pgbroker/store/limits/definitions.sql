@@ -13,14 +13,16 @@ select
     end as target_id
 from jsonb_to_recordset(%(limits)s::jsonb) as given (
     name text, kind smallint, maximum int, per_seconds float8, burst int, scope smallint, target text, key_pattern text,
-    key_arguments jsonb, defaults jsonb, cost int, cost_argument text, is_per_tenant boolean
+    key_arguments jsonb, defaults jsonb, cost int, cost_argument text, is_per_tenant boolean, has_cost boolean,
+    pauses_on_retry_after boolean
 )
 
 
 -- name: has_limits
 -- purpose: find out whether a project that declares no limits has anything to remove or rename
--- returns: whether any limit or fair queue is stored
-select exists (select from pgbroker.job_limit) or exists (select from pgbroker.queue where is_fair);
+-- returns: whether any limit, wait for chunks or fair queue is stored
+select exists (select from pgbroker.job_limit) or exists (select from pgbroker.limit_job_type)
+    or exists (select from pgbroker.queue where is_fair);
 
 
 -- name: lock_limits
@@ -35,19 +37,20 @@ select pg_advisory_xact_lock(hashtextextended('pgbroker.limits', 0));
 -- locks:   the rows of limit_job_type that exist already
 -- index:   job_limit_name_key, limit_job_type_key
 insert into pgbroker.limit_job_type (
-    limit_id, job_type_id, key_pattern, key_arguments, defaults, cost, cost_argument, is_per_tenant
+    limit_id, job_type_id, key_pattern, key_arguments, defaults, cost, cost_argument, is_per_tenant, has_cost,
+    pauses_on_retry_after
 )
 select
     (select id from pgbroker.job_limit where job_limit.name = given.name and job_limit.kind = given.kind), target_id,
-    key_pattern, key_arguments, coalesce(defaults, '{}'), cost, cost_argument, is_per_tenant
+    key_pattern, key_arguments, coalesce(defaults, '{}'), cost, cost_argument, is_per_tenant, has_cost, pauses_on_retry_after
 from (
     {{ given_limits }}
 ) as given
 where scope = {{ scope.job_types }} and target_id is not null
 on conflict (job_type_id, limit_id) do update
-set (key_pattern, key_arguments, defaults, cost, cost_argument, is_per_tenant) = (
+set (key_pattern, key_arguments, defaults, cost, cost_argument, is_per_tenant, has_cost, pauses_on_retry_after) = (
     excluded.key_pattern, excluded.key_arguments, excluded.defaults, excluded.cost, excluded.cost_argument,
-    excluded.is_per_tenant
+    excluded.is_per_tenant, excluded.has_cost, excluded.pauses_on_retry_after
 );
 
 
@@ -55,6 +58,7 @@ set (key_pattern, key_arguments, defaults, cost, cost_argument, is_per_tenant) =
 -- purpose: count the jobs that started before a concurrency limit applied to them against that limit
 -- locks:   the rows of limit_key that lack a job, by id
 -- index:   job_running
+-- A gathered chunk counts as one job, but its jobs don't record which belong together, so they are left out.
 insert into pgbroker.limit_key (id, limit_id, tenant_id, key, job_ids)
 select key_id, limit_id, tenant_id, left(key, 200), array_agg(job_id)
 from (
@@ -62,6 +66,7 @@ from (
     offset 0
 ) as needed
 where (select kind from pgbroker.job_limit where id = limit_id) = {{ limit.concurrency }}
+  and (select job_type_id from pgbroker.job where id = job_id) not in (select job_type_id from pgbroker.limit_job_type where limit_id < 0)
   and job_id <> all (coalesce((select job_ids from pgbroker.limit_key where id = key_id), '{}'))
 group by 1, 2, 3, 4
 order by key_id

@@ -8,10 +8,12 @@
 -- index:   job_running
 -- Without these claims, the bucket might have overflowed since. So its refill is deducted, and it never has more tokens
 -- than if the jobs had not been claimed. A job that was claimed before an operator set the limit took none of its tokens.
+-- The jobs of a gathered chunk get nothing back, because they have paid together.
 with released as materialized (
     select array_agg(id order by id) as ids, array_agg(leased_at order by id) as times
     from pgbroker.job
     where {{ can_acknowledge }} and exists (select from pgbroker.job_limit where kind = {{ limit.rate }})
+      and job_type_id not in (select job_type_id from pgbroker.limit_job_type where limit_id < 0)
 ),
 unused as (
     select

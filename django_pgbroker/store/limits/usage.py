@@ -54,6 +54,7 @@ class JobKeyRow(NamedTuple):
     tokens_per_second: float | None
     ahead: int
     earlier_job_id: int | None
+    paused_seconds: float | None
 
 
 def find_limits(gateway: CallerGateway, name: str) -> dict[LimitKind, StoredLimit]:

@@ -65,7 +65,8 @@ cross join lateral (
 -- purpose: read the limits and the sequence that apply to one job, with the usage of its keys
 -- params:  id bigint, most_parked int
 -- returns: whether the job is parked on the key, limit_id, key, tenant, running, room, the tokens that the job needs,
---          tokens per second, the parked jobs ahead of it, and for a sequence the job that it waits for
+--          tokens per second, the parked jobs ahead of it, and for a sequence the job that it waits for,
+--          the seconds until a pause ends
 -- index:   job_pkey, job_parked, job_sequence
 -- The usage is null if no worker has needed the key yet.
 select
@@ -79,7 +80,8 @@ select
             order by claim_order limit %(most_parked)s::int + 1
         ) as ahead
     ),
-    case when job_key.limit_id is null then coalesce(nullif(usage.head_id, own.id), nullif(usage.job_ids[1], own.id)) end
+    case when job_key.limit_id is null then coalesce(nullif(usage.head_id, own.id), nullif(usage.job_ids[1], own.id)) end,
+    date_part('epoch', usage.paused_until - pgbroker.clock())
 from (
     {{ job_keys(array[%(id)s::bigint]) }}
     offset 0

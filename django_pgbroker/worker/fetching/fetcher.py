@@ -370,12 +370,15 @@ class Dispatcher:
         for claim in self._in_flight.open_claims:
             filled[self._kind_of(claim)] += self._weigh(claim)
         for each in found:
-            filled[each.poll.poller.kind] += len(each) / each.poll.poller.chunk
+            poller = each.poll.poller
+            filled[poller.kind] += bool(len(each)) if poller.gathers_chunks else len(each) / poller.chunk
         return [(feeder, math.ceil(filled[kind])) for kind, feeder in self._feeders.items()]
 
     def _weigh(self, claim: ClaimedJob) -> float:
         if (chunk := self._chunks.get(claim.job_type_id)) is None:
             return 1
+        if claim.follows and self._session.directory.job_types[claim.job_type_id].chunk_wait_seconds is not None:
+            return claim.follows == claim.id  # A gathered chunk fills one slot, however many jobs it has.
         return min(max(1 / chunk, len(claim.arguments or "") / BATCH_BYTES), 1)
 
     def _kind_of(self, claim: ClaimedJob) -> ExecutorKind:
@@ -414,7 +417,8 @@ class Dispatcher:
             if claims:
                 fetcher.max_by_arguments, fetcher.lacks_bytes = ANY_NUMBER, False
             return claims
-        if any(claim.follows for claim in claims):  # No job may be kept without the one that it follows.
+        # No job may be kept without the one that it follows. The leader of a gathered chunk is first already.
+        if found.poll.poller.batches_sequences and any(claim.follows for claim in claims):
             claims = sorted(claims, key=attrgetter("id"))
         held = dict(self._count_held(()))[feeder] - len(claims) / found.poll.poller.chunk
         room = BATCH_BYTES

@@ -156,8 +156,8 @@ class QueuePoller:
 
     ``job_type_ids`` and their ``versions`` are PostgreSQL array literals. ``retry_share`` limits the share of retries
     in a promotion while new jobs wait. ``chunk`` is the number of jobs per handler call. With
-    ``batches_sequences``, the handler can take consecutive jobs of a sequence in one call. With a ``throttle``, a
-    poll waits for a token, and claims one job for each.
+    ``chunk_wait_seconds``, a poll gathers one call. With ``batches_sequences``, the handler can take consecutive jobs
+    of a sequence in one call. With a ``throttle``, a poll waits for a token, and claims one job for each.
     """
 
     name: str
@@ -171,6 +171,7 @@ class QueuePoller:
     versions: str = "{}"
     retry_share: float = NO_BUDGET
     chunk: int = 1
+    chunk_wait_seconds: float | None = None
     is_fair: InitVar[bool] = False
     batches_sequences: bool = False
     throttle: Throttle | None = None
@@ -191,6 +192,10 @@ class QueuePoller:
     @property
     def next_poll_at(self) -> float:
         return max(self.schedule.next_poll_at, self.throttle.ready_at if self.throttle else -math.inf)
+
+    @property
+    def gathers_chunks(self) -> bool:
+        return self.chunk_wait_seconds is not None
 
     def wake(self, now: float, *, is_notified: bool = False) -> None:
         self.schedule.wake(now, is_notified=is_notified)
@@ -227,6 +232,9 @@ class QueuePoller:
         """Return a claim for up to ``room`` handler calls, of which ``begin`` (by default all) have a free slot."""
         if self.throttle:
             room = min(room, max(self.throttle.count_tokens(now), 1))
+        if self.gathers_chunks:
+            room = 1
+            self.limits.expect_limited_jobs(now)
         promotions, admits = self._promotions, self.limits.admits(now)
         skips_check = self._can_skip_check(now) and begin != 0
         is_woken = self.schedule.is_woken
@@ -397,9 +405,10 @@ class QueuePoller:
             token_at = now + _TIMER_SECONDS
         self.needs_free_slot = self.needs_free_slot or status.without_slot > 0
         is_wrong_poll = status.is_fair != bool(poll.fair_turn) or (status.limited and not poll.admits)
-        # A fair claim doesn't fill its batch when a tenant has fewer jobs than its share.
+        # A fair claim doesn't fill its batch when a tenant has fewer jobs than its share, nor does a partial chunk.
         # Jobs without a slot are claimed as soon as one is free. Until then, needs_free_slot prevents polls.
-        has_more = is_wrong_poll or self.limits.is_parking or status.without_slot or (status.is_fair and claims)
+        is_short = claims and (status.is_fair or self.gathers_chunks)
+        has_more = is_wrong_poll or self.limits.is_parking or status.without_slot or is_short
         return bool(has_more), token_at
 
     def _learn_promotion(self, poll: Poll, promotion: Promotion, now: float) -> None:

@@ -93,9 +93,17 @@ def split_by_tenant(claims: Iterable[ClaimedJob]) -> list[list[ClaimedJob]]:
     return list(groups.values())
 
 
+def is_gathered(first: ClaimedJob) -> bool:
+    """Return whether a job leads a chunk with ``chunk_wait``. Limits count it as one call, so it must stay one."""
+    return first.follows == first.id
+
+
 def split_into_chunks(claims: Iterable[ClaimedJob], size: int) -> Iterator[list[ClaimedJob]]:
     """Split claims into calls of at most ``size`` jobs. Consecutive jobs of a sequence stay together, in order."""
     claims = list(claims)
+    for leader in [claim for claim in claims if is_gathered(claim)]:
+        yield [claim for claim in claims if claim.follows == leader.id]
+        claims = [claim for claim in claims if claim.follows != leader.id]
     ids = {claim.id for claim in claims}
     followers = {claim.follows: claim for claim in claims if claim.follows in ids}
     chunk: list[ClaimedJob] = []

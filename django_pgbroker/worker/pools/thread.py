@@ -16,7 +16,7 @@ from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.runtime.db.job_sessions import own_sessions
-from django_pgbroker.worker.handlers.chunk import split_by_tenant, split_into_chunks
+from django_pgbroker.worker.handlers.chunk import is_gathered, split_by_tenant, split_into_chunks
 from django_pgbroker.worker.handlers.event_loop import allow_blocking
 from django_pgbroker.worker.handlers.hygiene import wait_for_work
 from django_pgbroker.worker.handlers.interruption import Interruptible, StatementCanceller
@@ -244,7 +244,7 @@ class ThreadPool:
     def _fill(self, chunk: _Chunk) -> _Chunk:
         """Add the following claims of the backlog to the chunk while they fit."""
         type_id = chunk[0].job_type_id
-        while len(chunk) < self._chunks[type_id]:
+        while len(chunk) < self._chunks[type_id] and not is_gathered(chunk[0]):
             try:
                 following = self._backlog.popleft()
             except IndexError:
@@ -254,6 +254,7 @@ class ThreadPool:
                 not isinstance(following, _Chunk)
                 or following[0].job_type_id != type_id
                 or len(following) > room
+                or is_gathered(following[0])
                 or sum(len(claim.arguments or "") for claim in chunk) >= BATCH_BYTES
                 or len(split_by_tenant([chunk[0], following[0]])) > 1
             ):

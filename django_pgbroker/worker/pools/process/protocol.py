@@ -99,7 +99,7 @@ def unpack_claims(content: bytes) -> list[ClaimedJob]:
 
 def pack_result(result: AttemptResult) -> bytes:
     """Pack an outcome. A success without a result has a compact format."""
-    job_id, token, outcome, _, _, ran, value, _, reason, is_recorded, _ = result
+    job_id, token, outcome, _, _, ran, value, _, reason, is_recorded, _, _ = result
     if outcome is Outcome.COMPLETED and value is None and reason is None and not is_recorded:
         return pack(Frame.COMPLETED, _COMPLETED.pack(job_id, token, ran))
     return pack_object(Frame.RESULT, result)

@@ -1,0 +1,15 @@
+"""Pause the limits of a job whose error has a ``Retry-After``, if they have ``pause_on_retry_after``."""
+
+from collections.abc import Iterable
+
+from django_pgbroker.domain.records import AttemptResult
+from django_pgbroker.store.arrays import array_of_integers
+from django_pgbroker.store.gateway import Gateway
+
+
+def pause_limit_keys(gateway: Gateway, results: Iterable[AttemptResult]) -> None:
+    """Call this outside a transaction, before the ``results`` are acknowledged and their slots are free again."""
+    if paused := sorted((each.job_id, each.lease_token, each.pause_seconds) for each in results if each.pause_seconds):
+        ids, tokens, seconds = zip(*paused, strict=True)
+        params = {"ids": array_of_integers(ids), "tokens": array_of_integers(tokens)}
+        gateway.execute("pause_limit_keys", {**params, "seconds": "{" + ",".join(map(repr, seconds)) + "}"})

@@ -1,0 +1,146 @@
+"""The tenants of a fair queue take turns under the limits of a job type."""
+
+from collections import Counter
+from itertools import count
+
+import pytest
+
+from django_pgbroker import Concurrency, RateLimit, pause_queue
+from tests.limit_enforcement.claimers import arguments_of, ids
+from tests.limit_enforcement.test_rates import at
+
+__all__ = ["at"]
+
+pytestmark = pytest.mark.oldest
+
+QUEUES = {"default": {"fair": True}, "other": {"fair": True}, "plain": {}}
+BUDGET = RateLimit(100, per=1, cost="{tokens}")
+
+
+def call(tokens=10):
+    pass
+
+
+@pytest.fixture(autouse=True)
+def fair(settings):
+    settings.PGBROKER = {"QUEUES": QUEUES}
+
+
+@pytest.fixture
+def take(at):
+    """Return a function that lets time pass and finishes jobs, until ``number`` have started."""
+    ticks = count(1)
+
+    def take(number, *workers, step=0.11):
+        started = []
+        for _ in range(20 * number):
+            for worker in workers:
+                if worker.claim():
+                    started += worker.held
+                    worker.finish()
+            if len(started) >= number:
+                return started[:number]
+            at(next(ticks) * step)
+        pytest.fail(f"Only {len(started)} jobs have started.")
+
+    return take
+
+
+def fill(job, tenant, number, queue="default", **arguments):
+    return job.using(tenant=tenant, queue=queue).enqueue_many([arguments] * number)
+
+
+def tenants(claims):
+    return [claim.tenant_name for claim in claims]
+
+
+@pytest.mark.parametrize("limit", [{"rate_limit": BUDGET}, {"rate_limit": RateLimit(10)}, {"concurrency": 1}])
+def test_a_small_tenant_does_not_wait_for_a_parked_backlog(declare, connect, take, limit):
+    job = declare(**limit)(call)
+    worker = connect()
+    backlog = fill(job, "large", 200)
+    take(2, worker)
+
+    fill(job, "small", 2)
+    started = take(5, worker)
+
+    assert tenants(started).count("small") == 2
+    assert [claim.id for claim in started if claim.tenant_name == "large"] == ids(backlog[2:5])
+
+
+@pytest.mark.parametrize("burst", [1, 100])
+def test_tenants_share_a_budget_by_cost_and_weight(declare, connect, take, settings, burst):
+    settings.PGBROKER = {"QUEUES": QUEUES, "TENANTS": {"gold": {"weight": 20}}}
+    job = declare(rate_limit=RateLimit(100, per=1, burst=burst, cost="{tokens}"))(call)
+    worker = connect()
+    fill(job, "cheap", 100, tokens=10)
+    fill(job, "costly", 100, tokens=50)
+    fill(job, "gold", 100, tokens=10)
+    take(20, worker)
+
+    started, used = take(64, worker), Counter()
+    for tenant, tokens in zip(tenants(started), arguments_of(started, "tokens"), strict=True):
+        used[tenant] += tokens
+
+    assert used == pytest.approx({"cheap": 200, "costly": 200, "gold": 400}, abs=60)
+
+
+def test_new_cheap_jobs_do_not_starve_the_costly_job_of_another_tenant(declare, connect, take):
+    job = declare(rate_limit=RateLimit(100, per=1, burst=100, cost="{tokens}"))(call)
+    worker = connect()
+    fill(job, "cheap", 30)
+    take(10, worker)
+    fill(job, "costly", 1, tokens=100)
+
+    started = []
+    for _ in range(3):
+        fill(job, "cheap", 1)
+        started += take(1, worker)
+
+    assert "costly" in tenants(started)
+
+
+def test_turns_span_the_types_and_queues_that_share_a_limit(declare, connect, take):
+    shared = Concurrency(1, name="model")
+    read, embed = (declare(f"tests.{name}", concurrency=shared)(call) for name in ("read", "embed"))
+    workers = [connect(queue) for queue in QUEUES]
+    fill(read, "large", 50, "plain")
+    fill(read, "medium", 50)
+    fill(embed, "small", 50, "other")
+    workers[0].claim()
+    for each in workers[1:]:
+        assert each.claim() == []
+    workers[0].finish()
+
+    assert Counter(tenants(take(12, *workers))) == pytest.approx({"large": 4, "medium": 4, "small": 4}, abs=1)
+
+
+def test_more_tenants_than_one_wake_reads_all_get_a_turn(declare, connect, take):
+    job = declare(rate_limit=BUDGET)(call)
+    worker = connect()
+    for number in range(40):
+        fill(job, f"t{number}", 3)
+
+    assert len(set(tenants(take(42, worker)))) == 40
+
+
+def test_a_tenant_in_a_paused_queue_does_not_keep_its_turn(declare, connect, take, at):
+    job = declare(rate_limit=BUDGET)(call)
+    worker, other = connect(), connect("other")
+    fill(job, "large", 5)
+    fill(job, "paused", 5, "other")
+    take(1, worker, other)
+
+    pause_queue("other", actor="ada")
+    at(1)
+    worker.sweep()
+
+    assert tenants(take(3, worker)) == ["large"] * 3
+
+
+def test_a_queue_that_is_not_fair_keeps_its_order(declare, connect, take):
+    job = declare(rate_limit=BUDGET)(call)
+    worker = connect("plain")
+    handles = [*fill(job, "large", 6, "plain"), *fill(job, "small", 1, "plain")]
+
+    assert [claim.id for claim in take(7, worker)] == ids(handles)
