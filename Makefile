@@ -24,7 +24,7 @@ OLDEST_IN_CI := $(addprefix tests/, \
 	django_tasks_backend/test_backend.py django_tasks_backend/test_running.py \
 	row_level_security/test_role_privileges.py row_level_security/test_row_policies.py test_checks.py \
 	row_level_security/test_policy_index_conditions.py \
-	private_names tracing/test_sentry.py celery_broker celery_worker project_setups \
+	mail private_names tracing/test_sentry.py celery_broker celery_worker project_setups \
 	typed_arguments/test_jobs.py typed_arguments/test_values.py worker/test_sync_call_stops.py)
 
 # The folders of each part of `make drill`. Split a part before it takes 20 minutes.

@@ -54,7 +54,7 @@ from django_pgbroker.domain.limits.declared import (
 )
 from django_pgbroker.domain.limits.deduplication import Debounce, Deduplication, Unique, read_deduplication
 from django_pgbroker.domain.limits.key_template import KeyTemplate
-from django_pgbroker.domain.names import check_job_type_name, is_built_in, suggest
+from django_pgbroker.domain.names import MAIL_JOB_TYPE, check_job_type_name, is_built_in, suggest
 from django_pgbroker.domain.sensitive import hiding_invalid, read_encrypted, read_sensitive
 from django_pgbroker.domain.text import abridge, bounded_str
 from django_pgbroker.domain.typed.annotations import KnownClasses
@@ -94,7 +94,7 @@ class _RetryPolicyField:
         if policy is not None:
             return policy
         # A project's long delays must not stall an operator's bulk action or a forwarded job.
-        if is_built_in(job_type.name):
+        if is_built_in(job_type.name) and job_type.name != MAIL_JOB_TYPE:
             return Exponential()
         # Celery's own retries are attempts too, and would select one of the longest default delays after a crash.
         if job_type.is_celery_task and not is_configured("DEFAULT_RETRY"):

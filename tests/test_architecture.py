@@ -33,6 +33,7 @@ LAYERS = {
     "worker": 7,
     "maintenance": 8,
     "outbox": 8,
+    "mail": 8,
     "inline": 8,
     "presenters": 8,
     "metrics": 9,

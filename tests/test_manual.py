@@ -13,10 +13,12 @@ from pathlib import Path
 from types import ModuleType, SimpleNamespace
 from unittest import mock
 
+import django
 import pytest
 from cryptography.fernet import Fernet
 from django.contrib.auth.models import User
 from django.core.files.uploadedfile import SimpleUploadedFile
+from django.core.mail import send_mail
 from django.core.management import load_command_class
 from django.template import RequestContext, Template
 from django.test import Client
@@ -145,9 +147,14 @@ def recipes(run_page, monkeypatch, settings):
     return shop
 
 
-def test_mail_recipe(recipes, mailoutbox):
-    User.objects.update(email="new@example.com")
-    recipes.send_welcome.enqueue(User.objects.get().pk)
+@pytest.mark.records_messages
+def test_mail_recipe(recipes, mailoutbox, settings):
+    if django.VERSION >= (6, 1):
+        settings.MAILERS = recipes.MAILERS
+    else:
+        settings.EMAIL_BACKEND = recipes.MAILERS["default"]["BACKEND"]
+    send_mail("Welcome", "Thanks for joining.", None, ["new@example.com"])
+    assert mailoutbox == []
     run_jobs()
 
     assert [each.to for each in mailoutbox] == [["new@example.com"]]

@@ -130,6 +130,10 @@ class Settings:
         "A dict that maps the names of outbox destinations to options (`url`, `queue`, `exchange`, `routing_key`, "
         "`topic`, `secret`, `celery`, `timeout`, `ssl`, `options`).",
     )
+    email_backend: str = _setting(
+        "django.core.mail.backends.smtp.EmailBackend",
+        "The dotted path of the email backend that delivers the messages of `django_pgbroker.mail.EmailBackend`.",
+    )
     celery_brokers: Mapping[str, "Destination | str"] = _setting(
         {},
         "A dict that maps Celery's queues, or patterns with `*`, to a broker URL, the name of a destination in "

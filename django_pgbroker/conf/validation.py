@@ -13,7 +13,7 @@ from django_pgbroker.domain.errors import ConfigurationError, prefixing_errors, 
 from django_pgbroker.domain.failures.classification import read_error_names, read_error_rules
 from django_pgbroker.domain.failures.retry_by_error import read_policy
 from django_pgbroker.domain.limits.tenant_settings import read_tenants
-from django_pgbroker.domain.names import OUTBOX_QUEUE, check_queue_name, is_built_in, suggest
+from django_pgbroker.domain.names import MAIL_BACKEND, OUTBOX_QUEUE, check_queue_name, is_built_in, suggest
 from django_pgbroker.domain.options import resolve_priority
 from django_pgbroker.domain.queue_settings import (
     QueueSettings,
@@ -188,6 +188,11 @@ def _check_combinations(values: Settings, databases: Iterable[str]) -> None:
         raise ConfigurationError(
             "PGBROKER['CELERY_RECORD'] only applies to the queues in 'CELERY_BROKERS'. Add a queue there, or remove "
             "the setting. Tasks on pgbroker:// are always recorded."
+        )
+    if values.email_backend == MAIL_BACKEND:
+        raise ConfigurationError(
+            f"PGBROKER['EMAIL_BACKEND'] cannot be {MAIL_BACKEND!r}, which would enqueue each message again. Name the "
+            "backend that delivers mail, or remove the key to use SMTP."
         )
     if values.staff_tenants and not values.tenancy:
         raise ConfigurationError("PGBROKER['STAFF_TENANTS'] requires tenant isolation. Set 'TENANCY' to True.")

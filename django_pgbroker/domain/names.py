@@ -22,6 +22,10 @@ RELEASE_JOB_TYPE = "pgbroker.release_error"
 #: Internal job types. Their jobs can't be edited, cloned or redriven.
 INTERNAL_JOB_TYPES = frozenset({BULK_JOB_TYPE, GROUP_JOB_TYPE, REORDER_JOB_TYPE, RELEASE_JOB_TYPE})
 
+#: The job type that delivers an email, and the backend that enqueues it.
+MAIL_JOB_TYPE = "pgbroker.send_mail"
+MAIL_BACKEND = "django_pgbroker.mail.EmailBackend"
+
 #: The queue of outbox messages and forwarding jobs. Every database has its own.
 OUTBOX_QUEUE = "outbox"
 
@@ -76,7 +80,7 @@ def is_delivery(job_type: str) -> bool:
 
 def is_built_in(job_type: str) -> bool:
     """Return whether django_pgbroker itself declares a job type."""
-    return job_type in INTERNAL_JOB_TYPES or is_delivery(job_type)
+    return job_type in INTERNAL_JOB_TYPES or job_type == MAIL_JOB_TYPE or is_delivery(job_type)
 
 
 def find_route[T](name: str, routes: Mapping[str, T]) -> T | None:

@@ -63,6 +63,8 @@ class EmailChannel(Channel):
         subject = f"{django_settings.EMAIL_SUBJECT_PREFIX}{format_subject(report)}"
         message = mail.EmailMessage(subject, format_email(report), django_settings.SERVER_EMAIL, self._recipients)
         backend = self._create_backend()
+        if hasattr(backend, "create_real_backend"):  # Ours, which would need a worker.
+            backend = backend.create_real_backend()
         if getattr(backend, "timeout", math.inf) is None:
             backend.timeout = SOCKET_TIMEOUT_SECONDS
         # Backends that enqueue the message may return None or a list.
