@@ -103,3 +103,16 @@ def test_the_old_code_finishes_jobs_created_on_the_new_schema(shop, release, own
 
     old.run("shop finish")
     assert_finished(owner_crew)
+
+
+def test_the_old_code_meets_the_dependencies_before_a_deadline_and_fails_a_cancelled_group(shop, release, owner_crew):
+    old, new = shop(release), shop(ROOT)
+    is_started = "select deadline_at is not null from pgbroker.job_dependency where signal is not null"
+    new.run("shop migrate review")
+
+    old.run("shop work maintain")
+    assert not owner_crew.one(is_started)
+    assert json.loads(old.run("django pgbroker_groups show unwanted --json"))["state"] == "failed"
+
+    new.run("django pgbroker_scheduler --once")
+    assert owner_crew.one(is_started)

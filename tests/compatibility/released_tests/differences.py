@@ -25,6 +25,9 @@ DIFFERENCES = {
         f"{ROLE_TEST}[settings1-set session authorization pg_monitor]",
         f"{ROLE_TEST}[settings3-set role pg_monitor]",
     ],
+    "A relative deadline counted from the enqueue, so the scheduler had no task that starts it.": [
+        "management/test_scheduler.py::test_once_promotes_due_jobs_resumes_queues_and_prints_counts",
+    ],
     "A graceful shutdown made a dead letter of a task that can't be repeated.": [
         "celery_broker/test_processes.py::test_a_task_that_a_shutdown_interrupts_is_not_run_again",
     ],

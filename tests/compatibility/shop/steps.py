@@ -25,6 +25,13 @@ def maintain():
     call_command("pgbroker_scheduler", "--once")
 
 
+def review():
+    """Enqueue a job that waits for a page and then for an approval, and cancel a run group."""
+    approved = {"kind": "signal", "name": "approved", "deadline": DAY}
+    broker.chord([jobs.echo.s("page")], jobs.echo.using(depends_on=approved).s("publish")).enqueue()
+    broker.cancel_group(broker.group(jobs.echo.s("unwanted"), name="unwanted").enqueue().id, actor="ada")
+
+
 def work():
     """Run the pending jobs, then every maintenance task. ``--until-empty`` would wait for scheduled jobs too."""
     if count := Job.objects.filter(state=JobState.PENDING).count():
