@@ -46,6 +46,8 @@ def run_group_sections(detail: GroupDetail) -> list[Section]:
         ListLink("archivedjob", {"run_group": group.pk}, _("View finished jobs")),
     ]
     remark = limit_remark(unfinished, SHOWN_ROWS) if unfinished else _("There are no unfinished jobs.")
+    if not unfinished and _count_open_in_nested(detail):
+        remark = _("All unfinished jobs are in nested groups.")
     return [
         Section(_("Run group"), _fields(detail)),
         Section(_("Timing"), times),
@@ -69,9 +71,17 @@ def _flags(overview: GroupOverview) -> list[Badge]:
     return [Badge(flag, "failed" if flag == "overdue" else "parked") for flag in overview.flags]
 
 
+def _count_open_in_nested(detail: GroupDetail) -> int:
+    if not (detail.nested and detail.is_open_exact and detail.overview.counts.is_exact):
+        return 0
+    return max(detail.overview.counts.open - sum(detail.open_by_state.values()), 0)
+
+
 def _fields(detail: GroupDetail) -> list[Field]:
     overview, group = detail.overview, detail.overview.group
-    counts = joined(", ", [Joined(" ", [count, Badge(state.label)]) for state, count in detail.open_by_state.items()])
+    own = [Joined(" ", [count, Badge(state.label)]) for state, count in detail.open_by_state.items()]
+    nested = _count_open_in_nested(detail)
+    counts = joined(", ", [*own, _("%(count)s in nested groups") % {"count": format_count(nested)} if nested else ""])
     bound = "" if detail.is_open_exact else _("(of the first %(total)s)") % {"total": format_count(MAX_COUNTED)}
     return [
         (_("State"), group_status(overview)),

@@ -115,6 +115,10 @@ def test_admin_and_commands_count_jobs(document, broken, admin_client):
     assert (reported["done"], reported["total"]) == (8, 8)
 
 
+def test_page_counts_unfinished_jobs_of_nested_groups(document):
+    assert "8 in nested groups" in run("pgbroker_groups", "show", "document").out
+
+
 def test_a_thousand_levels():
     top = factories.RunGroupFactory(name="top", member_count=2, completed_count=1)
     RunGroup.objects.bulk_create(
@@ -125,13 +129,11 @@ def test_a_thousand_levels():
     assert (counts.completed, counts.members, counts.is_exact) == (1, 1_002, True)
 
 
-@pytest.mark.parametrize(
-    ("options", "limit", "jobs", "is_exact"), [("", 15, 8, True), ("--text document", 2, 5, False)]
-)
-def test_a_list_reads_a_bounded_number_of_nested_groups(document, monkeypatch, options, limit, jobs, is_exact):
+@pytest.mark.parametrize(("options", "limit", "counted"), [("", 15, (8, True)), ("--text document", 2, (5, False))])
+def test_a_list_reads_a_bounded_number_of_nested_groups(document, monkeypatch, options, limit, counted):
     monkeypatch.setattr(group_overview, "MAX_NESTED_READ", limit)
     listed = list_groups(options)["document"]
-    assert (listed["members"], listed["is_counted"]) == (jobs, is_exact)
+    assert (listed["members"], listed["is_counted"]) == counted
 
 
 def test_cancelled_group_says_so_everywhere(document, admin_client):
