@@ -5,7 +5,6 @@ from typing import NamedTuple
 from django_pgbroker.domain.limits.deduplication import JobKey
 from django_pgbroker.domain.validation import NOT_GIVEN, TimeSpec
 from django_pgbroker.domain.workflows.dependencies import Links
-from django_pgbroker.domain.workflows.dependency_states import OnFailure
 
 
 class JobSpec(NamedTuple):
@@ -41,7 +40,6 @@ class NewJob(NamedTuple):
         arguments, headers: JSON text.
         using: The database alias that the job's options request.
         links: The job's dependencies, run group and names.
-        follows: If set, the job also depends on the previous job in the list, with this policy.
         item: The job's position in ``enqueue_many()``, for error messages.
         keys: The idempotency key, then the unique or debounce key. The first key that is already held decides.
         ignores_quotas: Whether the job is stored even if its queue is full or its tenant is over a quota.
@@ -56,7 +54,6 @@ class NewJob(NamedTuple):
     headers: str | None
     using: str
     links: Links | None = None
-    follows: OnFailure | None = None
     item: int | None = None
     keys: tuple[JobKey, ...] = ()
     ignores_quotas: bool = False

@@ -4,7 +4,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from datetime import timedelta
+from datetime import datetime, timedelta
 from itertools import count
 from typing import Any, NoReturn
 
@@ -17,14 +17,15 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.completion import Completion, GroupCounters
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target, TargetKind
 from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, GroupState
+from django_pgbroker.domain.workflows.plan import GroupSpec, Plan, PlanGroup, PlanJob
 from django_pgbroker.inline.memory import MAX_KEPT, Group, Job, Node, lock, now
 from django_pgbroker.inline.runner import Change, current_memory, find_runner, list_uncommitted
 from django_pgbroker.operations.databases import check_alias
 from django_pgbroker.operations.enqueue.deduplicate import Stored
 from django_pgbroker.operations.enqueue.pipeline import send_job_enqueued
+from django_pgbroker.operations.enqueue.plans import GENERATED_NAMES, describe_taken_name
 from django_pgbroker.store.gateway import CallerGateway, Params, Row
 from django_pgbroker.store.job_queries import Run
-from django_pgbroker.store.workflows.run_groups import GroupSpec
 
 # An ID that the project has saved must not lead to another job after a restart, or after a move to PostgreSQL.
 _ids = count(time.time_ns() // 1_000)
@@ -37,8 +38,8 @@ def refuse(subject: str = "This operation") -> NoReturn:
     )
 
 
-def store_jobs(jobs: Sequence[NewJob]) -> Stored:
-    return InlineGateway(check_alias(jobs[0].using)).store_jobs(jobs)
+def store_jobs(using: str, jobs: Sequence[NewJob], plan: Plan | None) -> Stored:
+    return InlineGateway(check_alias(using)).store_jobs(jobs, plan or Plan(using, nodes=[PlanJob() for _ in jobs]))
 
 
 def list_nodes() -> list[Node]:
@@ -56,7 +57,16 @@ def _find[T: Node](kind: type[T], node_id: int | None) -> T | None:
 
 
 def _is_sealed(group: Group) -> bool:
-    return group.counters.is_sealed or any(each.sealed_id == group.id for each in list_uncommitted())
+    return group.counters.is_sealed or any(group.id in each.sealed_ids for each in list_uncommitted())
+
+
+def _make_group(group_id: int, spec: GroupSpec, parent_id: int | None) -> Group:
+    counters = GroupCounters(
+        group_id, spec.name, GroupState.OPEN, spec.completion.policy, spec.completion.threshold, is_sealed=False,
+        fails_when_empty=spec.fails_when_empty, has_ended=False, parent_id=parent_id, culprit_id=None,
+        members=0, completed=0, failed=0, cancelled=0, expired=0,
+    )  # fmt: skip
+    return Group(group_id, spec, parent_id, counters)
 
 
 class InlineGateway(CallerGateway):
@@ -89,28 +99,50 @@ class InlineGateway(CallerGateway):
         with transaction.atomic(using=self.alias):
             yield
 
-    def store_jobs(self, jobs: Sequence[NewJob]) -> Stored:
+    def store_jobs(self, jobs: Sequence[NewJob], plan: Plan) -> Stored:
         """Run the jobs when the caller's transaction commits, or before returning if there is none."""
-        runner, created_at = find_runner(), now()
-        ancestors, nodes, previous_id = runner.ancestors if runner else frozenset(), dict[int, Node](), 0
-        for new in jobs:
-            links, start = new.links or NO_LINKS, new.spec.available
-            try:
-                edges = {self._check_parent(new, edge): edge for edge in links.edges}
-                self._check_group(links.group_id)
-            except errors.PgbrokerError as error:
-                error.index = new.item
-                raise
-            if new.follows is not None:
-                edges[previous_id] = Edge(Target(TargetKind.JOB, previous_id), new.follows)
-            run_at = start.at or created_at + timedelta(seconds=start.seconds or 0)
-            state = JobState.BLOCKED if edges else JobState.SCHEDULED if run_at > created_at else JobState.PENDING
-            job = Job(next(_ids), new, links.group_id, tuple(edges), edges, ancestors, created_at, run_at, state)
-            nodes[job.id], previous_id = job, job.id
+        nodes, remaining, created_at = dict[int, Node](), iter(jobs), now()
+        names = [node.name for node in plan.nodes if isinstance(node, PlanGroup)]
+        self._check_names(plan.tenant, names)
+        for group_id in plan.open_groups:
+            self._check_group(group_id)
+        for node in plan.nodes:
+            node.id, parent_id = next(_ids), node.parent and node.parent.id
+            if isinstance(node, PlanJob):
+                nodes[node.id] = self._make_job(node, next(remaining), created_at)
+            elif node.spec:
+                nodes[node.id] = _make_group(node.id, node.spec, parent_id)
+        ids = [node.id for node in nodes.values() if isinstance(node, Job)]
         with self.all_or_nothing():
-            self.connection.on_commit(Change(nodes))
-            send_job_enqueued(self.alias, jobs, list(nodes))
-        return Stored(list(nodes), created_at=created_at)
+            self.connection.on_commit(Change(nodes, [node.id for node in nodes.values() if isinstance(node, Group)]))
+            send_job_enqueued(self.alias, jobs, ids)
+        return Stored(ids, created_at=created_at)
+
+    def _make_job(self, node: PlanJob, new: NewJob, created_at: datetime) -> Job:
+        links, start, runner = new.links or NO_LINKS, new.spec.available, find_runner()
+        try:
+            edges = {self._check_parent(new, edge): edge for edge in links.edges}
+            self._check_group(links.group_id)
+        except errors.PgbrokerError as error:
+            error.index = new.item
+            raise
+        for target, on_failure, callback, _ in node.edges:
+            kind = TargetKind.JOB if isinstance(target, PlanJob) else TargetKind.GROUP
+            edges[target.id or 0] = Edge(Target(kind, target.id), on_failure, callback=callback)
+        run_at = start.at or created_at + timedelta(seconds=start.seconds or 0)
+        state = JobState.BLOCKED if edges else JobState.SCHEDULED if run_at > created_at else JobState.PENDING
+        return Job(
+            node.id or 0, new, node.parent.id if node.parent else links.group_id, tuple(edges), edges,
+            runner.ancestors if runner else frozenset(), created_at, run_at, state,
+            addition=next((edge.addition for edge in node.edges if edge.addition), None),
+        )  # fmt: skip
+
+    def _check_names(self, tenant: str, names: Sequence[str]) -> None:
+        # Generated names are unique, and a search for each group of a large workflow would be slow.
+        given = Counter(name for name in names if not name.startswith(GENERATED_NAMES))
+        for name, uses in given.items():
+            if uses > 1 or self._sql_find_run_group(id=None, tenant=tenant, name=name):
+                raise describe_taken_name(tenant, repr(name))
 
     def _check_parent(self, new: NewJob, edge: Edge) -> int:
         target = edge.target
@@ -172,18 +204,24 @@ class InlineGateway(CallerGateway):
         return [(job.id,) for job in jobs if tenant in (None, job.new.spec.tenant)][:most]
 
     def _sql_create_run_group(self, *, tenant: str, name: str, parent_id: int | None, **params: Any) -> list[Row]:
-        # Generated names are unique, and a search for each group of a large workflow would be slow.
-        if not name.startswith(("group:", "chain:")) and self._sql_find_run_group(id=None, tenant=tenant, name=name):
-            raise errors.NameTaken(f"Tenant {tenant!r} already has a run group named {name!r}. Choose a unique name.")
-        group_id, policy, threshold = next(_ids), CompletionPolicy(params["completion_policy"]), params["threshold"]
-        spec = GroupSpec(tenant, name, Completion(policy, threshold), is_chain=params["is_chain"])
-        counters = GroupCounters(
-            group_id, name, GroupState.OPEN, policy, threshold, is_sealed=False,
-            fails_when_empty=params["fails_when_empty"], has_ended=False, parent_id=parent_id, culprit_id=None,
-            members=0, completed=0, failed=0, cancelled=0, expired=0,
-        )  # fmt: skip
-        self.connection.on_commit(Change({group_id: Group(group_id, spec, parent_id, counters)}))
-        return [(group_id,)]
+        self._check_names(tenant, [name])
+        completion = Completion(CompletionPolicy(params["completion_policy"]), params["threshold"])
+        spec = GroupSpec(tenant, name, completion, params["fails_when_empty"])
+        group = _make_group(next(_ids), spec, parent_id)
+        self.connection.on_commit(Change({group.id: group}))
+        return [(group.id,)]
+
+    def _sql_lock_member(self, **params: Any) -> list[Row]:
+        job = _find(Job, params["id"])
+        group = _find(Group, job and job.group_id)
+        while group and group.spec.is_chain:
+            group = _find(Group, group.group_id)
+        return [(False, group.id, group.spec.name)] if group else []
+
+    def _sql_find_additions(self, **params: Any) -> list[Row]:
+        job = _find(Job, params["id"])
+        dependents = filter(None, (_find(Job, each) for each in job.dependents)) if job else ()
+        return list(Counter(each.addition for each in dependents if each.addition).items())
 
     def _sql_lock_parents(self, *, group_id: int | None, **_: Any) -> list[Row]:
         group = _find(Group, group_id)
@@ -193,7 +231,7 @@ class InlineGateway(CallerGateway):
         group = refuse() if is_cancel else _find(Group, int(ids.strip("{}")))
         if group is None or _is_sealed(group):
             return []
-        self.connection.on_commit(Change({}, group.id))
+        self.connection.on_commit(Change({}, [group.id]))
         return [(group.id,)]
 
     def _sql_find_run_group(self, **params: Any) -> list[Row]:

@@ -19,11 +19,11 @@ from django_pgbroker.domain.workflows.completion import GroupCounters, decide_gr
 from django_pgbroker.domain.workflows.dependencies import Edge
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.domain.workflows.parent_results import ParentResult
+from django_pgbroker.domain.workflows.plan import GroupSpec
 from django_pgbroker.runtime.clocks import HeldTime
 from django_pgbroker.runtime.django_internals import atomic_blocks, is_test_case_block
 from django_pgbroker.store.job_queries import Run
 from django_pgbroker.store.progress import SavedValue
-from django_pgbroker.store.workflows.run_groups import GroupSpec
 
 #: The number of jobs and run groups that are kept. Older ones are forgotten.
 MAX_KEPT = 10_000
@@ -59,6 +59,7 @@ class Job:
     dependents: list[int] = field(default_factory=list)
     runs: list[Run] = field(default_factory=list)
     steps: dict[str, SavedValue | None] = field(default_factory=dict)
+    addition: str | None = None
     failures: int = 0
     snoozes: int = 0
     progress: Progress | None = None
@@ -140,15 +141,16 @@ class Memory:
 
     def list_results(self, node_id: int) -> Iterator[ParentResult]:
         """Yield the result of a completed job, or those of a run group. That of a chain is its last step's."""
-        match node := self.nodes.get(node_id):
-            case Job(state=JobState.COMPLETED):
-                links = node.new.links
-                yield ParentResult(node.id, (links.name or links.key) if links else None, node.result, node.reason)
-            case Group() if not node.spec.is_chain or node.counters.state is GroupState.COMPLETED:
-                for member_id in node.members[-1:] if node.spec.is_chain else node.members:
-                    yield from self.list_results(member_id)
-            case None:
-                yield ParentResult(node_id, None, None, f"PGBROKER['INLINE'] keeps the last {MAX_KEPT:,} jobs")
+        remaining = [node_id]
+        while remaining:
+            match node := self.nodes.get(node_id := remaining.pop()):
+                case Job(state=JobState.COMPLETED):
+                    links = node.new.links
+                    yield ParentResult(node.id, (links.name or links.key) if links else None, node.result, node.reason)
+                case Group() if not node.spec.is_chain or node.counters.state is GroupState.COMPLETED:
+                    remaining += node.members[-1:] if node.spec.is_chain else reversed(node.members)
+                case None:
+                    yield ParentResult(node_id, None, None, f"PGBROKER['INLINE'] keeps the last {MAX_KEPT:,} jobs")
 
     def forget_oldest(self) -> None:
         while len(self.nodes) > MAX_KEPT:

@@ -57,10 +57,10 @@ def current_memory() -> Memory:
 
 @dataclass(eq=False)
 class Change:
-    """An ``on_commit()`` callback with new jobs or a new run group, or a seal. A rollback makes Django drop it."""
+    """An ``on_commit()`` callback with new jobs, new run groups and seals. A rollback makes Django drop it."""
 
     nodes: dict[int, Node]
-    sealed_id: int | None = None
+    sealed_ids: Sequence[int] = ()
 
     def __call__(self) -> None:
         if runner := find_runner():
@@ -112,8 +112,8 @@ class Runner:
             for node in change.nodes.values():
                 if node.id not in self.memory.nodes:
                     self._waiting += self.memory.add(deepcopy(node) if is_reused else node)
-            if change.sealed_id:
-                self._waiting += self.memory.seal(change.sealed_id)
+            for group_id in change.sealed_ids:
+                self._waiting += self.memory.seal(group_id)
 
     def should_run(self, job: Job) -> bool:
         """Return whether to run a job now. A job that repeats itself could otherwise keep the caller forever."""

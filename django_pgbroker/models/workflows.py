@@ -117,6 +117,7 @@ class JobDependency(models.Model):
     on_failure = models.SmallIntegerField(default=0, choices=[(each.value, each.label) for each in OnFailure])
     failed_at = UTCDateTimeField(null=True, blank=True)
     reason = models.TextField(null=True, blank=True)
+    addition = models.UUIDField(null=True, blank=True)
 
     objects = BrokerManager()
 

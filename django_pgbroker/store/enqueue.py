@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 
 from django_pgbroker.domain.job_spec import JobSpec, NewJob
-from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, array_of_texts
+from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway, Params
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -24,18 +24,12 @@ def insert_jobs(gateway: CallerGateway | Gateway, jobs: Sequence[NewJob]) -> lis
         params: Params = {"spec": write_spec(job.spec), "arguments": job.arguments, "headers": job.headers}
         [(job_id,)] = gateway.fetch_guarded("insert_job", params)
         return [] if job_id is None else [job_id]
-    [(ids,)] = gateway.fetch_guarded("insert_jobs", _batch_params(jobs))
+    [(ids,)] = gateway.fetch_guarded("insert_jobs", write_batch(jobs))
     return list(ids)
 
 
-def insert_chain(gateway: CallerGateway, jobs: Sequence[NewJob]) -> list[int]:
-    """Like ``insert_jobs()``, but also store the dependency of each job that ``follows`` the previous one."""
-    follows = array_of_numbers(None if job.follows is None else job.follows.value for job in jobs)
-    [(ids,)] = gateway.fetch_guarded("insert_chain", {**_batch_params(jobs), "follows": follows})
-    return list(ids)
-
-
-def _batch_params(jobs: Sequence[NewJob]) -> Params:
+def write_batch(jobs: Sequence[NewJob]) -> dict[str, object]:
+    """Return the parameters that describe several jobs. Equal options are written once."""
     numbers: dict[JobSpec, int] = {}
     return {
         "spec_numbers": array_of_integers([numbers.setdefault(job.spec, len(numbers) + 1) for job in jobs]),

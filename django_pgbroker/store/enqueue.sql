@@ -1,5 +1,5 @@
 -- The SQL for enqueue.py: insert jobs on the caller's Django connection.
--- The bulk statements insert_jobs and insert_chain are in fragments/insert.sql.
+-- The bulk statement insert_jobs is in fragments/insert.sql.
 
 
 -- name: insert_job

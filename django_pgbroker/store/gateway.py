@@ -45,8 +45,9 @@ _BINARY_RESULTS = frozenset(
     }
 )
 
-#: The statements that enqueue one job. They are too frequent to pay for turning JIT off, and too cheap to trigger it.
-SINGLE_INSERTS = ("insert_job", "insert_keyed_job", "insert_tagged_job")
+#: The statements that enqueue through one function call. They are too frequent to pay for turning JIT off, and can't
+#: trigger it.
+SINGLE_INSERTS = ("insert_job", "insert_keyed_job", "insert_tagged_job", "insert_workflow")
 
 _default_lock_timeout: ContextVar[int | None] = ContextVar("pgbroker_lock_timeout", default=None)
 
@@ -431,7 +432,7 @@ class CallerGateway:
     def _open_cursor(self, name: str) -> AbstractContextManager[CursorWrapper]:
         """Return a cursor that reads times in UTC, whatever ``USE_TZ`` and the connection's time zone are."""
         # A reused cursor keeps its last parameters and rows, so only small and frequent statements get one.
-        if name in SINGLE_INSERTS:
+        if name in SINGLE_INSERTS and name != "insert_workflow":
             return ReusedCursor(self.connection)
         cursor = self.connection.cursor()
         if self.connection.timezone is not UTC:

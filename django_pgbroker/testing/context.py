@@ -1,7 +1,7 @@
 """A job context for calling a handler without a database, and the stand-in for its ``JobLink`` to a worker."""
 
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from itertools import count
 from typing import Any, Self
@@ -13,6 +13,7 @@ from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.schedules.occurrence_header import JobOccurrence
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.domain.workflows.parent_results import ParentResult, ParentResults
+from django_pgbroker.operations.workflows.canvas import Step, read_steps
 from django_pgbroker.store.progress import CURSOR, SavedValue
 from django_pgbroker.worker.handlers.context import JobContext, running_job
 from django_pgbroker.worker.handlers.link import find_deadline
@@ -79,6 +80,7 @@ class FakeJobContext(JobContext):
 
     Attributes:
         progress_reports (list): The `(done, total, stage)` of each call to `progress()`.
+        added (list): The steps that the handler has passed to `add()`.
 
     Examples:
         ```python
@@ -115,6 +117,11 @@ class FakeJobContext(JobContext):
         self.occurrence = occurrence
         self.results = _make_results(results)
         self.progress_reports = link.reports
+        self.added: list[Step] = []
+
+    def add(self, *steps: Step | Iterable[Step]) -> None:
+        """Record the steps in `added`."""
+        self.added += read_steps("ctx.add", steps)
 
     @property
     def steps(self) -> dict[str, Any]:

@@ -232,6 +232,7 @@ FUNCTIONS = {
     "insert_job_v1": Access(producer="execute", maintenance=""),
     "insert_keyed_job_v1": Access(producer="execute", maintenance=""),
     "insert_tagged_job_v1": Access(producer="execute", maintenance=""),
+    "insert_workflow_v1": Access(producer="execute", maintenance=""),
     "complete_job": Access(worker="execute", is_definer=True, maintenance=""),
     "charge_quotas": Access(producer="execute", is_definer=True, maintenance=""),
     "count_queue_depth": Access(producer="execute", is_definer=True, maintenance=""),

@@ -148,12 +148,16 @@ class Links(NamedTuple):
 NO_LINKS = Links()
 
 
-def read_links(options: JobOptions) -> Links | None:
-    """Return the links in a job's options, or ``None`` if there are none. Raise ``InvalidOption`` if one is invalid."""
+def read_links(options: JobOptions, *, is_member: bool = False) -> Links | None:
+    """Return the links in a job's options, or ``None`` if there are none. Raise ``InvalidOption`` if one is invalid.
+
+    Args:
+        is_member: Whether a workflow puts the job in a run group.
+    """
     if options.depends_on is None and options.group is None and options.name is None and options.key is None:
         return None
     group = options.group
-    if group is None and options.name is not None:
+    if group is None and not is_member and options.name is not None:
         raise InvalidOption(
             "name identifies a job within a run group and requires group=. To identify a job within its tenant, use "
             "key=."
@@ -170,7 +174,7 @@ def read_links(options: JobOptions) -> Links | None:
         name=None if options.name is None else read_required_text("name", options.name),
         key=None if options.key is None else read_required_text("key", options.key),
     )
-    if group is None:
+    if group is None and not is_member:
         for edge in links.edges:
             if edge.target.kind is TargetKind.MEMBER and edge.target.group is None:
                 raise InvalidOption(

@@ -42,7 +42,7 @@ class CheckedBatch(NamedTuple):
 
     Attributes:
         jobs: The jobs, with their run group and their number of unmet dependencies.
-        edges: The edges of each job, except the edge to the job that it follows.
+        edges: The edges of each job.
         failed: Parents that have finished and whose outcome is still to be applied to the edges.
     """
 
@@ -54,13 +54,16 @@ class CheckedBatch(NamedTuple):
 def scope_of(job: NewJob) -> tuple[str, int | None] | None:
     """Return the tenant and run group that a job's links are checked in, or ``None`` if there is nothing to check."""
     links = job.links
-    if links is None or not (links.edges or links.group_id or job.follows is not None):
+    if links is None or not (links.edges or links.group_id):
         return None
     return job.spec.tenant, links.group_id
 
 
-def check_links(gateway: CallerGateway, batch: Sequence[NewJob]) -> CheckedBatch:
+def check_links(gateway: CallerGateway, batch: Sequence[NewJob], own: LockedGroup | None = None) -> CheckedBatch:
     """Check jobs that share one scope. The locks keep the checks valid until the caller's transaction ends.
+
+    Args:
+        own: The jobs' run group, if the caller knows that it can't finish meanwhile. It may then be sealed.
 
     Raises:
         DependencyRefused: A dependency or the run group does not exist or rejects a job.
@@ -73,9 +76,9 @@ def check_links(gateway: CallerGateway, batch: Sequence[NewJob]) -> CheckedBatch
     tenant, group_id = first.spec.tenant, (first.links or NO_LINKS).group_id
     edges = _resolve_all(gateway, tenant, group_id, linked)
     with _setting_error_index(first):
-        locked, parents, sent = _lock(
-            gateway, tenant, group_id, {edge.target for own_edges in edges.values() for edge in own_edges}
-        )
+        targets = {edge.target for own_edges in edges.values() for edge in own_edges}
+        locked, parents, sent = _lock(gateway, tenant, None if own else group_id, targets)
+    locked = locked or own
     checked: set[Target] = set()
     for position, job in linked.items():
         own_edges = edges[position]
@@ -94,7 +97,7 @@ def check_links(gateway: CallerGateway, batch: Sequence[NewJob]) -> CheckedBatch
             edge.target for edge in own_edges if edge.callback is not None and found[edge.target].has_ended
         )
         stored = result.edges[position] = [_store_edge(edge, parents, sent, locked) for edge in own_edges]
-        unmet = sum(not edge.is_satisfied for edge in stored) + (job.follows is not None)
+        unmet = job.spec.unmet + sum(not edge.is_satisfied for edge in stored)
         result.jobs[position] = job._replace(spec=job.spec._replace(run_group_id=group_id, unmet=unmet))
     return result
 
@@ -130,7 +133,7 @@ def _lock(
     if job_ids or group_ids or group_id is not None:
         locked = lock_parents(gateway, job_ids, group_ids, group_id)
     if group_id is not None:
-        locked = _check_group(gateway, tenant, group_id, locked)
+        locked = check_group(gateway, tenant, group_id, locked)
     if job_ids or group_ids or signals:
         return locked, *find_parents(gateway, job_ids, group_ids, tenant, signals)
     return locked, {}, frozenset()
@@ -196,7 +199,8 @@ def _explain_missing(target: Target, tenant: str) -> str:
     )
 
 
-def _check_group(gateway: CallerGateway, tenant: str, group_id: int, locked: LockedGroup | None) -> LockedGroup:
+def check_group(gateway: CallerGateway, tenant: str, group_id: int, locked: LockedGroup | None) -> LockedGroup:
+    """Return the run group that ``lock_parents()`` has locked, or raise why it accepts no member of this tenant."""
     if locked is None or not (locked.tenant == tenant or is_visible(locked.tenant)):
         found = find_run_group(gateway, group_id=group_id)
         if found is None:

@@ -1,21 +1,22 @@
 """Insert new jobs in batches, with their dependencies and run group membership."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from itertools import islice
 
 from django.db import IntegrityError
 
 from django_pgbroker.domain.job_spec import NewJob
-from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target, TargetKind
+from django_pgbroker.domain.workflows.dependencies import NO_LINKS
 from django_pgbroker.operations.enqueue.dependencies import check_links, check_names, explain_taken_name, scope_of
 from django_pgbroker.runtime.names import create_missing_names
-from django_pgbroker.store.enqueue import insert_chain, insert_jobs
+from django_pgbroker.store.enqueue import insert_jobs
 from django_pgbroker.store.errors import (
     EnqueueConflict,
     find_constraint,
 )
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.workflows.dependencies import StoredEdge, link_jobs
+from django_pgbroker.store.workflows.dependencies import link_jobs
 
 #: The limits of one insert statement. Parsing JSON can take PostgreSQL 80 times the size of the text in memory.
 BATCH_JOBS = 5_000
@@ -26,24 +27,23 @@ def insert_new_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> list[int]
     """Check and insert all jobs or none, and return their IDs."""
     batches = [[*jobs]] if len(jobs) == 1 else list(_split(jobs))
     if len(batches) == 1 and all(job.links is None for job in jobs):
-        return _insert(insert_jobs, gateway, jobs)
-    if len(batches) == 1 and all(job.links in (None, NO_LINKS) for job in jobs):
-        return _insert(insert_chain, gateway, check_links(gateway, jobs).jobs)
+        return _insert(gateway, jobs)
+    with refusing_taken_names(gateway, jobs), gateway.in_one_savepoint():
+        return [job_id for batch in batches for job_id in _store_batch(gateway, batch)]
+
+
+@contextmanager
+def refusing_taken_names(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Iterator[None]:
+    """Raise ``NameTaken`` if the block can't store the name or key of a job."""
     if not gateway.uses_savepoints:
         check_names(gateway, jobs)
-    ids: list[int] = []
     try:
-        with gateway.in_one_savepoint():
-            for batch in batches:
-                if batch[0].follows is not None:
-                    batch[0] = _depend_on(batch[0], ids[-1])
-                ids += _store_batch(gateway, batch)
+        yield
     except IntegrityError as error:
         refusal = explain_taken_name(gateway, find_constraint(error), jobs)
         if refusal is None:
             raise
         raise refusal from error
-    return ids
 
 
 def may_be_refused_halfway(jobs: Sequence[NewJob]) -> bool:
@@ -68,8 +68,6 @@ def _split(jobs: Sequence[NewJob]) -> Iterator[list[NewJob]]:
             starts_batch |= any(
                 edge.target.name and edge.target.name in names for edge in (job.links or NO_LINKS).edges
             )
-            if job.follows is not None:
-                starts_batch |= (scope_of(batch[-1]) or (batch[-1].spec.tenant, None)) != own_scope
         if starts_batch:
             yield batch
             batch, names, scope, size = [], set(), None, 0
@@ -82,31 +80,19 @@ def _split(jobs: Sequence[NewJob]) -> Iterator[list[NewJob]]:
         yield batch
 
 
-def _depend_on(job: NewJob, previous_id: int) -> NewJob:
-    assert job.follows is not None
-    links = job.links or NO_LINKS
-    edge = Edge(Target(TargetKind.JOB, previous_id), job.follows)
-    return job._replace(links=links._replace(edges=(*links.edges, edge)), follows=None)
-
-
 def _store_batch(gateway: CallerGateway, batch: Sequence[NewJob]) -> list[int]:
     jobs, edges, failed = check_links(gateway, batch)
-    ids = _insert(insert_jobs, gateway, jobs)
-    for position, job in enumerate(jobs):
-        if job.follows is not None:
-            edges[position].append(StoredEdge(job_id=ids[position - 1], on_failure=job.follows))
+    ids = _insert(gateway, jobs)
     if any(job.links is not None for job in jobs):
         link_jobs(gateway, zip(ids, jobs, edges, strict=True), failed)
     return ids
 
 
-def _insert(
-    insert: Callable[[CallerGateway, Sequence[NewJob]], list[int]], gateway: CallerGateway, jobs: Sequence[NewJob]
-) -> list[int]:
-    if ids := insert(gateway, jobs):
+def _insert(gateway: CallerGateway, jobs: Sequence[NewJob]) -> list[int]:
+    if ids := insert_jobs(gateway, jobs):
         return ids
     names = create_missing_names(gateway, {job.spec for job in jobs})
-    if ids := insert(gateway, jobs):
+    if ids := insert_jobs(gateway, jobs):
         return ids
     raise EnqueueConflict(
         f"This transaction took its snapshot before {names} existed. Roll back and retry the transaction."

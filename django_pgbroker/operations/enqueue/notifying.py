@@ -4,9 +4,6 @@ from django_pgbroker.runtime.db.listener import CHANNEL
 from django_pgbroker.runtime.db.notifier import may_notify, record_notification
 from django_pgbroker.store.gateway import SINGLE_INSERTS, CallerGateway, Params, Row
 
-#: A batch is left to the notifier, because other notifications would have to wait for its longer commit.
-_INSERTS = (*SINGLE_INSERTS, "insert_chain")
-
 
 class NotifyingGateway(CallerGateway):
     """Adds a notification of ``queue`` to an insert that commits by itself, within the notifier's rate limit."""
@@ -19,7 +16,8 @@ class NotifyingGateway(CallerGateway):
 
     def fetch_guarded(self, name: str, params: Params | None = None) -> list[Row]:
         self.notified = None
-        commits = name in _INSERTS and not self.is_in_transaction
+        # A batch is left to the notifier, because other notifications would have to wait for its longer commit.
+        commits = name in SINGLE_INSERTS and not self.is_in_transaction
         if not (commits and may_notify(self, self._queue) and self.can_combine):
             return super().fetch_guarded(name, params)
         rows, sent = self.fetch_pair(name, "try_notify", {**(params or {}), "channel": CHANNEL, "queue": self._queue})

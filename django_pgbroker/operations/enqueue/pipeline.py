@@ -17,6 +17,7 @@ from django_pgbroker.domain.errors import (
     QuotaExceeded,
 )
 from django_pgbroker.domain.job_spec import NewJob
+from django_pgbroker.domain.workflows.plan import Plan
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.operations.databases import open_table_gateway
 from django_pgbroker.operations.enqueue.backpressure import check_moved_jobs, check_quotas, list_demands, record_usage
@@ -47,16 +48,21 @@ _NO_CONTEXT = nullcontext()
 #: ``store_jobs()`` raises these before it stores a job. That includes warnings that the project has turned into errors.
 _REFUSALS = (DuplicateJob, IdempotencyKeyReused, QueueFull, QuotaExceeded, DependencyRefused, Warning)
 
-_store_inline: Callable[[Sequence[NewJob]], Stored] = lazy_function("django_pgbroker.inline.gateway.store_jobs")
+_store_inline: Callable[..., Stored] = lazy_function("django_pgbroker.inline.gateway.store_jobs")
+_insert_plan: Callable[..., list[int]] = lazy_function("django_pgbroker.operations.enqueue.plans.insert_plan")
+_plan_has_late_checks: Callable[..., bool] = lazy_function("django_pgbroker.operations.enqueue.plans.has_late_checks")
 
 _committing_with_receivers: ContextVar[str | None] = ContextVar("pgbroker_committing_with_receivers", default=None)
 
 
-def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
+def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob], plan: Plan | None = None) -> Stored:
     """Store all jobs that are not duplicates, or none.
 
     A plain enqueue only needs step 5, which is one statement. Every other step is skipped unless a job or a setting
     asks for it. An error leaves the caller's transaction usable, if the gateway uses savepoints.
+
+    Args:
+        plan: The workflow that the jobs form. They can't have keys.
     """
     settings = get_settings()
     has_keys, has_tags = any(job.keys for job in jobs), any(job.tags for job in jobs)
@@ -67,7 +73,7 @@ def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
 
     # 2. Try a shortcut, which does the work of the other steps with fewer statements.
     has_shortcut = (has_keys or has_tags or (len(jobs) == 1 and jobs[0].needs_time)) and not (files or demands)
-    if has_shortcut and (stored := _try_shortcut(gateway, jobs)):
+    if has_shortcut and not plan and (stored := _try_shortcut(gateway, jobs)):
         return stored
 
     writes_other_rows = has_keys or has_tags or bool(files) or any(demand.period for demand in demands)
@@ -84,7 +90,7 @@ def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
             check_quotas(gateway, demands)
 
         # 5. Insert the new jobs.
-        ids = insert_new_jobs(gateway, new) if new else []
+        ids = _insert_plan(gateway, new, plan) if plan else insert_new_jobs(gateway, new) if new else []
 
         # 6. Record their quota usage and keys, and merge the duplicates into their existing jobs.
         if demands:
@@ -99,44 +105,45 @@ def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
     return stored
 
 
-def run_pipeline(jobs: Sequence[NewJob], *, is_project_call: bool = False) -> Stored:
+def run_pipeline(jobs: Sequence[NewJob], *, is_project_call: bool = False, plan: Plan | None = None) -> Stored:
     """Store all jobs or none in the database of the first, inside a trace span if tracing is on."""
-    if not jobs:
+    if not (jobs or plan):
         return Stored([])
-    if tracer := find_tracer():
-        return tracer.send(jobs, partial(store_as_tenants, is_project_call=is_project_call))
-    return store_as_tenants(jobs, is_project_call=is_project_call)
+    if jobs and (tracer := find_tracer()):
+        return tracer.send(jobs, partial(store_as_tenants, is_project_call=is_project_call, plan=plan))
+    return store_as_tenants(jobs, is_project_call=is_project_call, plan=plan)
 
 
-def store_as_tenants(jobs: Sequence[NewJob], *, is_project_call: bool = False) -> Stored:
+def store_as_tenants(jobs: Sequence[NewJob], *, is_project_call: bool = False, plan: Plan | None = None) -> Stored:
     """Call ``store_jobs()`` with the jobs' tenants active, then ``notify()``. The jobs keep their trace context.
 
     Only with ``is_project_call`` are savepoints limited, because our own callers can continue after an error.
     """
     settings = get_settings()
-    tenants = tuple(sorted({job.spec.tenant for job in jobs})) if settings.tenancy else ()
+    using = plan.using if plan else jobs[0].using
+    tenants = tuple(sorted({plan.tenant} if plan else {job.spec.tenant for job in jobs})) if settings.tenancy else ()
     # Code that is unaware of tenants, such as a third-party app, must still be able to enqueue.
     with unless_active(Scope(tenants)) if tenants else _NO_CONTEXT:
         for name in tenants:
             require_tenant(name)
         try:
             if settings.inline:
-                return _store_inline(jobs)
-            gateway = open_table_gateway(jobs[0].using)
+                return _store_inline(using, jobs, plan)
+            gateway = open_table_gateway(using)
             if settings.has_several_databases:
                 jobs = [route(job, gateway.alias) for job in jobs]
-            gateway = NotifyingGateway(gateway, jobs[0].spec.queue)
-            is_unguarded = is_project_call and is_late_call(gateway) and not may_be_refused_halfway(jobs)
+            gateway = NotifyingGateway(gateway, jobs[0].spec.queue if jobs else settings.default_queue)
+            is_unguarded = is_project_call and is_late_call(gateway) and not _has_late_checks(jobs, plan)
             with gateway.without_savepoints(_REFUSALS) if is_unguarded else _NO_CONTEXT:
-                stored = store_jobs(gateway, jobs)
+                stored = store_jobs(gateway, jobs, plan)
         except SynchronousOnlyOperation as error:
-            name = "aenqueue" if jobs[0].item is None else "aenqueue_many"
+            name = "aenqueue" if plan or jobs[0].item is None else "aenqueue_many"
             raise SynchronousOnlyOperation(f"{error} In async code, use 'await {name}(...)'.") from error
         except (DatabaseError, InterfaceError) as error:
             if isinstance(error, BrokerDatabaseError):
                 raise
             subject = f"a job of type {jobs[0].spec.job_type!r}" if len(jobs) == 1 else f"{len(jobs):,} jobs"
-            where = f" in database {jobs[0].using!r}" if settings.has_several_databases else ""
+            where = f" in database {using!r}" if settings.has_several_databases else ""
             raise wrap_database_error(error, f"enqueue {subject}{where}") from error
         ids = stored.ids
         if stored.duplicates:
@@ -144,6 +151,10 @@ def store_as_tenants(jobs: Sequence[NewJob], *, is_project_call: bool = False) -
             jobs, ids = [jobs[position] for position in new], [ids[position] for position in new]
         notify(gateway, jobs, ids, stored.changed_queues, gateway.notified)
     return stored
+
+
+def _has_late_checks(jobs: Sequence[NewJob], plan: Plan | None) -> bool:
+    return may_be_refused_halfway(jobs) if plan is None else _plan_has_late_checks(jobs, plan)
 
 
 def notify(
@@ -198,7 +209,7 @@ def _store_tags(gateway: CallerGateway, jobs: Sequence[NewJob], stored: Stored) 
 
 def _try_shortcut(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored | None:
     """Store jobs that have no dependencies or run group. Return ``None`` if they need the general path."""
-    if any(job.links is not None or job.follows is not None for job in jobs):
+    if any(job.links is not None for job in jobs):
         return None
     if len(jobs) > 1:
         return _try_new_keys(gateway, jobs)

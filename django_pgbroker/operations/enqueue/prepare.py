@@ -79,14 +79,12 @@ def prepare_job(
     settings = get_settings()
     if links is None and options is not NO_OPTIONS:
         links = read_links(options)
-    if links is not None:
-        using = using or links.using
-        options = options if options.tenant or not links.tenant else replace(options, tenant=links.tenant)
-    spec = inherit(
-        _resolve_defaults(job_type, choose_tenant(None))
-        if options is NO_OPTIONS or _has_only_tags(options)
-        else resolve_options(job_type, options, settings)
-    )
+    using, tenant = (using or links.using, links.tenant) if links else (using, None)
+    if options is NO_OPTIONS or _has_only_tags(options):
+        spec = inherit(_resolve_defaults(job_type, choose_tenant(tenant)))
+    else:
+        options = replace(options, tenant=tenant) if tenant and not options.tenant else options
+        spec = inherit(resolve_options(job_type, options, settings))
     text = dump_arguments(job_type, arguments, settings, spec.tenant)
     if job_type.sequence is not None:
         own_headers = {**own_headers, SEQUENCE_HEADER: job_type.sequence.render(arguments, job_type.signature)}
@@ -117,7 +115,7 @@ def prepare_job(
     ignores_quotas = is_occurrence or job_type.name in INTERNAL_JOB_TYPES
     tags = job_type.tags if options.tags is None else job_type.tags + read_tags(options.tags)
     job = NewJob(
-        spec, text, headers, using or settings.database, links, None, item, keys, ignores_quotas, tags,
+        spec, text, headers, using or settings.database, links, item, keys, ignores_quotas, tags,
         parent_id=find_parent_id(), has_default_creator=options.created_by is None,
     )  # fmt: skip
     return job._replace(using=choose_connection(job)) if settings.has_several_databases and not using else job

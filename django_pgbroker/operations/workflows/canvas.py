@@ -1,65 +1,77 @@
-"""``chain()``, ``group()`` and ``chord()``, which build workflows and store them as jobs with dependencies."""
+"""``chain()``, ``group()`` and ``chord()``, which build workflows. ``planning.py`` turns them into jobs."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager
-from dataclasses import dataclass, replace
-from itertools import batched, groupby
-from typing import Any, Never
-from uuid import uuid4
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from itertools import batched
+from typing import Any, Never, TypeGuard
 
 from asgiref.sync import sync_to_async
 
-from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidOption
-from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.options import describe_unknown
-from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Dependency, read_failure_policy
-from django_pgbroker.operations.databases import alias_for_tenant, open_caller_gateway
-from django_pgbroker.operations.enqueue.api import enqueue_jobs
-from django_pgbroker.operations.enqueue.pipeline import committing_with_receivers
-from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_options
-from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
+from django_pgbroker.domain.workflows.dependencies import read_failure_policy
+from django_pgbroker.domain.workflows.dependency_states import Callback
+from django_pgbroker.lazy import lazy_function
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.signatures import Chainable, Signature, reject_deduplication, show_step
-from django_pgbroker.operations.workflows.advance_check import is_sure_to_be_accepted
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
-from django_pgbroker.operations.workflows.run_groups import fill_group, read_callbacks, read_group
-from django_pgbroker.runtime.db.savepoints import is_late_call
-from django_pgbroker.store.errors import wrapping_database_errors
-from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.tenancy import choose_tenant
+from django_pgbroker.operations.workflows.run_groups import read_callbacks, read_group
 
-type Step = Signature | Chain | Group | Chord
+type Step = Signature[Any] | Chain | Group | Chord
 
-#: The job or run group that the next step depends on.
-type Tail = JobHandle | RunGroupHandle
+# A dotted path, because that module imports this one.
+_enqueue_workflow = lazy_function("django_pgbroker.operations.workflows.planning.enqueue_workflow")
 
 #: The jobs, chains, groups and chords of one workflow. A step counts each time that it appears.
 MAX_STEPS = 1_000_000
-#: A workflow is stored recursively, with up to three of Python's 1,000 frames for each level.
-MAX_NESTING = 250
+#: Each level of run groups delays the end of the outermost. A chain that only extends another adds no level.
+MAX_NESTING = 1_000
 
 #: The arguments of ``run_group()`` that ``group()`` accepts.
 _CALLBACKS = ("on_completed", "on_failed", "on_ended")
 _GROUP_OPTIONS = ("completion", "parent", "fails_when_empty", "tenant", "created_by")
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False, repr=False)
 class Chain(Chainable):
     """Steps that run one after another. Create one with `chain()`.
 
     Attributes:
-        steps: The steps, in order.
         on_failure: What happens to a step if the previous one fails.
     """
 
-    steps: tuple[Step, ...]
+    _parts: tuple[Step, ...]
     on_failure: str = "cancel"
 
     def __post_init__(self) -> None:
-        _measure(self, self.steps)
+        _measure(self, self._parts)
 
-    def enqueue(self, *, using: str | None = None) -> Tail:
+    @cached_property
+    def steps(self) -> tuple[Step, ...]:
+        """The steps, in order. A chain with the same `on_failure` is replaced by its steps."""
+        steps, remaining = [], [*reversed(self._parts)]
+        while remaining:
+            step = remaining.pop()
+            if _extends(step, self):
+                remaining += reversed(step._parts)
+            else:
+                steps.append(step)
+        return tuple(steps)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Chain) and (self.steps, self.on_failure) == (other.steps, other.on_failure)
+
+    def __hash__(self) -> int:
+        return hash(self.steps)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Chain, (self.steps, self.on_failure)
+
+    def __repr__(self) -> str:
+        return f"Chain(steps={self.steps!r}, on_failure={self.on_failure!r})"
+
+    def enqueue(self, *, using: str | None = None) -> Any:
         """Enqueue all steps atomically and return the handle of the last one.
 
         Raises the same exceptions as the `enqueue()` function.
@@ -70,9 +82,9 @@ class Chain(Chainable):
         Returns:
             A `RunGroupHandle` if the last step is a group, otherwise a `JobHandle`.
         """
-        return _store_all(self, using)
+        return _enqueue_workflow(self, using)
 
-    async def aenqueue(self, *, using: str | None = None) -> Tail:
+    async def aenqueue(self, *, using: str | None = None) -> Any:
         """Async version of `enqueue()`."""
         return await sync_to_async(self.enqueue, thread_sensitive=True)(using=using)
 
@@ -96,6 +108,19 @@ class Group(Chainable):
     def __post_init__(self) -> None:
         _measure(self, self.steps)
 
+    @property
+    def group_options(self) -> dict[str, Any]:
+        return _pick_options(dict(self.options), _GROUP_OPTIONS) if self.options else {}
+
+    @property
+    def callbacks(self) -> Mapping[Callback, Signature[Any]]:
+        return read_callbacks(**_pick_options(dict(self.options), _CALLBACKS)) if self.options else {}
+
+    @property
+    def tenant(self) -> str | None:
+        options = dict(self.options)
+        return options.get("tenant") or getattr(options.get("parent"), "tenant", None)
+
     def enqueue(self, *, using: str | None = None) -> RunGroupHandle:
         """Enqueue all steps atomically in a sealed run group and return its handle.
 
@@ -105,7 +130,7 @@ class Group(Chainable):
             using: The database alias. Defaults to that of the parent group, then to the `DATABASE` setting.
         """
         parent = dict(self.options).get("parent")
-        handle = _store_all(self, using or (parent.using if parent else None))
+        handle = _enqueue_workflow(self, using or (parent.using if parent else None))
         assert isinstance(handle, RunGroupHandle)
         return handle
 
@@ -139,7 +164,7 @@ class Chord(Chainable):
         Args:
             using: The database alias. Defaults to the `DATABASE` setting.
         """
-        handle = _store_all(self, using)
+        handle = _enqueue_workflow(self, using)
         assert isinstance(handle, JobHandle)
         return handle
 
@@ -171,7 +196,7 @@ def chain(*steps: Step | Iterable[Step], on_failure: str = "cancel", **unknown: 
         if option in ("name", *_CALLBACKS, *_GROUP_OPTIONS):
             raise InvalidOption(f"{option}= is an option of run groups. Use group(chain(...), {option}=...).")
         raise InvalidOption(describe_unknown(option, ["on_failure"]))
-    checked = _read_steps("chain", steps)
+    checked = read_steps("chain", steps)
     if not checked:
         raise InvalidOption("chain() requires at least one step, such as handler.s(...).")
     return Chain(checked, read_failure_policy(on_failure).label)
@@ -206,10 +231,11 @@ def group(
         raise InvalidOption("group() and chord() do not accept using=. Pass it to enqueue() instead.")
     for option in options.keys() - {*_CALLBACKS, *_GROUP_OPTIONS}:
         raise InvalidOption(describe_unknown(option, ("name", "on_failure", *_CALLBACKS, *_GROUP_OPTIONS)))
-    read_callbacks(**_pick_options(options, _CALLBACKS))
-    read_group("group:" if name is None else name, **_pick_options(options, _GROUP_OPTIONS))
+    if options or name is not None:
+        read_callbacks(**_pick_options(options, _CALLBACKS))
+        read_group("group:" if name is None else name, **_pick_options(options, _GROUP_OPTIONS))
     policy = None if on_failure is None else read_failure_policy(on_failure).label
-    return Group(_read_steps("group", steps), name, policy, tuple(options.items()))
+    return Group(read_steps("group", steps), name, policy, tuple(options.items()))
 
 
 def chord(
@@ -254,15 +280,14 @@ def chord(
         for option in sorted(own.keys() & options.keys()):
             raise InvalidOption(f"{option}= is set on both chord() and its group(). Remove one of them.")
         steps = group(steps.steps, on_failure=steps.on_failure, **own, **options)
-    if (tenant := _tenant_of(steps)) and body.options.tenant is None:
+    if (tenant := steps.tenant) and body.options.tenant is None:
         body = body.using_options(tenant=tenant)
     return Chord(steps, body, read_failure_policy(on_failure).label)
 
 
 def join_steps(first: Step, then: Step) -> Chain:
     """Implement ``first | then``. If ``first`` is a chain, it is extended."""
-    steps = first.steps if isinstance(first, Chain) else (first,)
-    return chain(*steps, then, on_failure=first.on_failure if isinstance(first, Chain) else "cancel")
+    return chain(first, then, on_failure=first.on_failure if isinstance(first, Chain) else "cancel")
 
 
 def _pick_options(options: Mapping[str, Any], names: Iterable[str]) -> dict[str, Any]:
@@ -273,7 +298,8 @@ def _is_step_list(value: object) -> bool:
     return isinstance(value, Iterable) and not isinstance(value, Chainable | str | bytes | Mapping)
 
 
-def _read_steps(shape: str, values: Sequence[Any]) -> tuple[Step, ...]:
+def read_steps(shape: str, values: Sequence[Any]) -> tuple[Step, ...]:
+    """Validate the arguments of the function ``shape``, which are steps or a single iterable of them."""
     steps: list[Step] = []
     # In batches, so that neither too many steps nor an invalid one make us read the whole iterable.
     for batch in batched(values[0] if len(values) == 1 and _is_step_list(values[0]) else values, 1_000):
@@ -289,15 +315,22 @@ def _read_steps(shape: str, values: Sequence[Any]) -> tuple[Step, ...]:
     return tuple(steps)
 
 
+def _extends(part: Step, workflow: Chainable) -> TypeGuard[Chain]:
+    return isinstance(workflow, Chain) and isinstance(part, Chain) and part.on_failure == workflow.on_failure
+
+
 def _measure(workflow: Chainable, parts: Sequence[Step]) -> None:
     """Check and record a workflow's size and depth. Those of its parts are known, so a shared one is never expanded."""
-    size = 1 + sum(part._size for part in parts)
-    depth = 1 + max((part._depth for part in parts), default=0)
+    size = depth = 1
+    for part in parts:
+        is_merged = part._depth > 0 and _extends(part, workflow)
+        size += part._size - is_merged
+        depth = max(depth, part._depth + 1 - is_merged)
     _check_size(size)
     if depth > MAX_NESTING:
         raise InvalidOption(
-            f"A workflow can be nested at most {MAX_NESTING} levels deep. Pass the steps to one chain() or group() as "
-            "a list."
+            f"A workflow can be nested at most {MAX_NESTING:,} levels deep. Pass the steps to one chain() or group() "
+            "as a list."
         )
     vars(workflow).update(_size=size, _depth=depth)
 
@@ -305,171 +338,6 @@ def _measure(workflow: Chainable, parts: Sequence[Step]) -> None:
 def _check_size(size: int) -> None:
     if size > MAX_STEPS:
         raise InvalidOption(
-            f"A workflow can have at most {MAX_STEPS:,} jobs, chains, groups and chords. Use open_group() to add jobs "
-            "in batches."
+            f"A workflow can have at most {MAX_STEPS:,} jobs, chains, groups and chords. Use ctx.add() or open_group() "
+            "to add jobs in batches."
         )
-
-
-def _list_queues(step: Step, tenant: str | None) -> Iterator[str]:
-    """Yield the queue of each job. ``tenant`` is that of the enclosing group."""
-    if isinstance(step, Signature):
-        tenant = step.options.tenant or getattr(step.options.group, "tenant", None) or tenant
-        yield resolve_options(step.job_type, replace(step.options, tenant=tenant), get_settings()).queue
-        return
-    parts = (step.header, step.body) if isinstance(step, Chord) else step.steps
-    if isinstance(step, Group):
-        tenant = _tenant_of(step) or tenant
-        parts += tuple(filter(None, _pick_options(dict(step.options), _CALLBACKS).values()))
-    for part in parts:
-        yield from _list_queues(part, tenant)
-
-
-def _tenant_of(step: Step) -> str | None:
-    options = dict(step.options) if isinstance(step, Group) else {}
-    return options.get("tenant") or getattr(options.get("parent"), "tenant", None)
-
-
-def _choose_database(step: Step) -> str:
-    """Return the database of the workflow's first job."""
-    settings = get_settings()
-    queue = next(_list_queues(step, None), None) if settings.has_several_databases else settings.default_queue
-    alias = settings.database_of(queue) if queue else alias_for_tenant(choose_tenant(_tenant_of(step)))
-    return choose_workflow_connection(alias, "A workflow")
-
-
-def _store_all(step: Step, using: str | None) -> Tail:
-    alias = using or _choose_database(step)
-    # Consecutive signatures are enqueued by one call, which is atomic by itself.
-    is_one_call = isinstance(step, Chain) and all(isinstance(each, Signature) for each in step.steps)
-    gateway = open_caller_gateway(alias)
-    with committing_with_receivers(gateway) if is_one_call else _keep_together(gateway, step):
-        return _WorkflowWriter(alias).store(step)
-
-
-def _keep_together(gateway: CallerGateway, step: Step) -> AbstractContextManager[None]:
-    """Late in a long transaction, use a savepoint only if a step could be refused after others are stored."""
-    with wrapping_database_errors("enqueue a workflow"):
-        if is_late_call(gateway):
-            parts = list(_list_parts(step))
-            groups = [each for each in parts if isinstance(each, Group)]
-            signatures = [each for each in parts if isinstance(each, Signature)]
-            names = [each.name for each in groups if each.name is not None]
-            has_owner = any(_tenant_of(each) for each in groups)
-            if not has_owner and is_sure_to_be_accepted(gateway, signatures, names):
-                return gateway.without_savepoints()
-    return gateway.in_one_savepoint()
-
-
-def _list_parts(step: Step) -> Iterator[Step]:
-    """Yield a step, its callbacks and all steps inside it."""
-    yield step
-    if isinstance(step, Group):
-        yield from filter(None, _pick_options(dict(step.options), _CALLBACKS).values())
-    if not isinstance(step, Signature):
-        for part in (step.header, step.body) if isinstance(step, Chord) else step.steps:
-            yield from _list_parts(part)
-
-
-@dataclass(frozen=True)
-class _WorkflowWriter:
-    """Stores one workflow in the open transaction.
-
-    ``tenant`` is the default for steps that are part of a group without being members of it.
-    """
-
-    alias: str
-    tenant: str | None = None
-
-    def store(self, step: Step, after: tuple[Dependency, ...] = (), within: RunGroupHandle | None = None) -> Tail:
-        """Store a step recursively. Its first jobs depend on ``after``, and it becomes a member of ``within``."""
-        match step:
-            case Chain():
-                return self._store_chain(step.steps, step.on_failure, after, within)
-            case Group():
-                return self._store_group(step, after, within)
-            case Chord():
-                return self._store_chain((step.header, step.body), step.on_failure, after, within)
-        return enqueue_jobs([self._prepare(step, after, within)])[0]
-
-    def _store_chain(
-        self, steps: Sequence[Step], on_failure: str, after: tuple[Dependency, ...], within: RunGroupHandle | None
-    ) -> Tail:
-        *earlier, last = steps
-        if within is None:
-            return self._store_in_order(steps, on_failure, after, None)[0]
-        if on_failure == "release" or not earlier:
-            if earlier:
-                _, after = replace(self, tenant=within.tenant)._store_in_order(earlier, on_failure, after, None)
-            return self.store(last, after, within)
-        spec = read_group(f"chain:{uuid4()}", parent=within)._replace(is_chain=True)
-        with fill_group(spec, {}, self.alias, within) as handle:
-            self._store_in_order(steps, on_failure, after, handle)
-        return handle
-
-    def _store_in_order(
-        self, steps: Sequence[Step], on_failure: str, after: tuple[Dependency, ...], within: RunGroupHandle | None
-    ) -> tuple[Tail, tuple[Dependency, ...]]:
-        """Store steps that run one after another. Return the last handle and the dependencies of a further step."""
-        tail: Tail
-        for part in _join_signatures(steps):
-            if isinstance(part, list):
-                jobs = [self._prepare(part[0], after, within)]
-                for step in part[1:]:
-                    job = self._prepare(step, (), within)
-                    jobs.append(job._replace(links=job.links or NO_LINKS, follows=read_failure_policy(on_failure)))
-                tail = enqueue_jobs(jobs, is_project_call=True)[-1]
-            else:
-                tail = self.store(part, after, within)
-            # An empty group completes immediately, so the next step must also wait for the step before it.
-            is_empty = isinstance(part, Group) and not part.steps
-            after = (*(after if is_empty else ()), Dependency(tail, on_failure))
-        return tail, after
-
-    def _store_group(self, step: Group, after: tuple[Dependency, ...], within: RunGroupHandle | None) -> RunGroupHandle:
-        options = dict(step.options)
-        if within is not None and options.setdefault("parent", within) != within:
-            raise InvalidOption(
-                "A nested group() cannot set parent= because the enclosing group() is its parent. Remove parent=."
-            )
-        if within is None and _tenant_of(step) is None:
-            options["tenant"] = self.tenant
-        if step.on_failure is not None:
-            after = tuple(replace(each, on_failure=step.on_failure) for each in after)
-        name = f"group:{uuid4()}" if step.name is None else step.name
-        spec = read_group(name, **_pick_options(options, _GROUP_OPTIONS))
-        callbacks = read_callbacks(**_pick_options(options, _CALLBACKS))
-        with fill_group(spec, callbacks, self.alias, options.get("parent")) as handle:
-            for part in _join_signatures(step.steps):
-                if isinstance(part, list):
-                    enqueue_jobs([self._prepare(each, after, handle) for each in part])
-                else:
-                    self.store(part, after, handle)
-        return handle
-
-    def _prepare(self, step: Signature, after: tuple[Dependency, ...], within: RunGroupHandle | None) -> NewJob:
-        if within is not None and step.options.group is not None:
-            raise InvalidOption(
-                "A step of group() cannot set group= because it already belongs to that run group. Remove group=."
-            )
-        changes: dict[str, Any] = {"group": within} if within is not None else {}
-        if within is None and step.options.group is None and step.options.tenant is None:
-            changes["tenant"] = self.tenant
-        if after:
-            changes["depends_on"] = (*_read_depends_on(step.options.depends_on), *after)
-        return prepare_job(step.job_type, step.arguments, replace(step.options, **changes), self.alias)
-
-
-def _join_signatures(steps: Iterable[Step]) -> Iterator[list[Signature] | Step]:
-    """Yield the steps, with consecutive signatures as one list so that they are enqueued together."""
-    for is_signature, run in groupby(steps, lambda step: isinstance(step, Signature)):
-        if is_signature:
-            yield [step for step in run if isinstance(step, Signature)]
-        else:
-            yield from run
-
-
-def _read_depends_on(depends_on: Any) -> tuple[Any, ...]:
-    """Return a signature's own ``depends_on`` as a tuple."""
-    if depends_on is None:
-        return ()
-    return tuple(depends_on) if isinstance(depends_on, list | tuple | set | frozenset) else (depends_on,)

@@ -12,7 +12,6 @@ from django_pgbroker.domain.errors import (
     GroupNotFound,
     GroupSealed,
     InvalidOption,
-    NameTaken,
     show_value,
 )
 from django_pgbroker.domain.validation import (
@@ -25,8 +24,10 @@ from django_pgbroker.domain.validation import (
 from django_pgbroker.domain.workflows.completion import Completion, read_completion
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target, TargetKind, read_links
 from django_pgbroker.domain.workflows.dependency_states import AtDeadline, Callback
+from django_pgbroker.domain.workflows.plan import GroupSpec
 from django_pgbroker.operations.databases import alias_for_tenant, is_same_database, open_caller_gateway
 from django_pgbroker.operations.enqueue.api import enqueue_jobs
+from django_pgbroker.operations.enqueue.plans import describe_taken_name
 from django_pgbroker.operations.enqueue.prepare import NO_ARGUMENTS, prepare_job
 from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
 from django_pgbroker.operations.signatures import Signature, reject_deduplication, show_step
@@ -43,7 +44,7 @@ from django_pgbroker.store.errors import (
 )
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.dependencies import lock_parents
-from django_pgbroker.store.workflows.run_groups import GroupSpec, create_run_group, find_run_group
+from django_pgbroker.store.workflows.run_groups import create_run_group, find_run_group
 from django_pgbroker.tenancy import choose_tenant, is_visible, require_tenant
 from django_pgbroker.tenancy import tenant as acting_for
 
@@ -245,12 +246,18 @@ def _open(using: str | None, parent: RunGroupHandle | None, tenant: str) -> Call
     gateway = open_caller_gateway(
         using or (parent.using if parent else choose_workflow_connection(alias_for_tenant(tenant), "A run group"))
     )
-    if parent and not is_same_database(gateway.alias, parent.using):
+    if parent:
+        check_same_database(gateway.alias, parent)
+    return gateway
+
+
+def check_same_database(alias: str, parent: RunGroupHandle) -> None:
+    """Raise ``ForeignDependency`` unless a run group in the database ``alias`` can be nested in ``parent``."""
+    if not is_same_database(alias, parent.using):
         raise ForeignDependency(
-            f"The run group would be stored in database {gateway.alias!r}, but its parent {parent.name!r} is in "
+            f"The run group would be stored in database {alias!r}, but its parent {parent.name!r} is in "
             f"{parent.using!r}. Keep both in the same database."
         )
-    return gateway
 
 
 def _create(gateway: CallerGateway, spec: GroupSpec, callbacks: Mapping[Callback, Signature]) -> RunGroupHandle:
@@ -263,10 +270,7 @@ def _create(gateway: CallerGateway, spec: GroupSpec, callbacks: Mapping[Callback
         raise
     except (DatabaseError, InterfaceError) as error:
         if isinstance(error, IntegrityError) and find_constraint(error) == "run_group_name_key":
-            raise NameTaken(
-                f"Tenant {spec.tenant!r} already has a run group named {spec.name!r}. Choose a unique name, for "
-                "example by adding the date, or get the existing group with find_group()."
-            ) from error
+            raise describe_taken_name(spec.tenant, repr(spec.name)) from error
         raise wrap_database_error(error, f"store run group {spec.name!r}") from error
     group = RunGroupHandle(group_id, spec.name, spec.tenant, gateway.alias)
     for outcome, signature in callbacks.items():

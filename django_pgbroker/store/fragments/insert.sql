@@ -1,4 +1,4 @@
--- Shared fragments for inserting new and redriven jobs, and the bulk statements insert_jobs and insert_chain.
+-- Shared fragments for inserting new and redriven jobs, and the bulk statement insert_jobs.
 
 
 -- fragment: initial_state
@@ -9,36 +9,6 @@ case
     else {{ job.pending }}
 end as state,
 coalesce(least(latest_start, deadline_at), 'infinity') as expires_at
-
-
--- fragment: insert_batch
--- The CTEs of the statement insert_jobs. "new_ids" has one row, with the IDs in order.
-spec as materialized (
-    {{ resolve_specs(json_populate_recordset(null::pgbroker.job_spec, %(specs)s::json) with ordinality) }}
-),
-item as materialized (
-    select spec_number, position::int - 1 as index, nullif(%(headers)s::jsonb -> position::int - 1, 'null') as headers
-    from unnest(%(spec_numbers)s::int[]) with ordinality as given (spec_number, position)
-    where (select count(*) from spec) = %(spec_count)s::int
-),
-inserted as (
-    {{ insert_jobs(user) }}
-    from item
-    join spec on spec.ordinality = item.spec_number
-    order by index
-    returning id
-),
-new_ids as materialized (
-    select array(select id from inserted order by id) as ids
-),
-inserted_payload as (
-    {{ insert_payloads((select ids from new_ids)[index + 1]) }}
-    from (
-        select spec.*, index, %(arguments)s::jsonb -> index as arguments, headers
-        from item
-        join spec on spec.ordinality = item.spec_number
-    ) as new_job
-)
 
 
 -- fragment: insert_jobs
@@ -110,6 +80,38 @@ insert into pgbroker.job_payload (job_id, {{ kept_payload_columns }})
 select $1, {{ kept_payload_columns }}
 
 
+-- fragment: insert_workflow_jobs
+-- The statement that inserts the jobs in the function pgbroker.insert_workflow_v1. If its expansion changes, add a migration.
+with spec as materialized (
+    {{ resolve_specs(json_populate_recordset(null::pgbroker.job_spec, specs) with ordinality) }}
+),
+new_job as materialized (
+    select
+        position::int - 1 as index, nullif(all_headers -> position::int - 1, 'null') as headers,
+        case when group_ref < 0 then group_ids[-group_ref] else nullif(group_ref, 0) end as run_group_id,
+        created_at - earlier * interval '1 microsecond' as created_at,
+        id, tenant_id, queue_id, job_type_id, available_at, priority, max_attempts, timeout_seconds, state, ageing_seconds,
+        is_fair, expires_at, deadline_at, unmet, attempt, deaths, interruptions, is_tracked, version, correlation_id, created_by
+    from unnest(spec_numbers, group_refs, offsets) with ordinality as given (spec_number, group_ref, earlier, position)
+    join spec on spec.ordinality = spec_number
+    where (select count(*) from spec) = json_array_length(specs)
+),
+inserted as (
+    {{ insert_jobs(user) }}
+    from new_job
+    order by index
+    returning id
+),
+new_ids as materialized (
+    select array(select id from inserted order by id) as ids
+),
+inserted_payload as (
+    {{ insert_payloads((select ids from new_ids)[index + 1]) }}
+    from (select *, all_arguments -> index as arguments from new_job) as new_job
+)
+select ids into job_ids from new_ids
+
+
 -- fragment: optional_payload_columns
 -- The columns of pgbroker.job_payload that can be null.
 headers, correlation_id, created_by
@@ -143,25 +145,30 @@ from (
 -- moves:   -> pending | scheduled | blocked
 -- locks:   only the new rows
 -- index:   queue_name_key
-with {{ insert_batch }}
-select ids from new_ids;
-
-
--- name: insert_chain
--- purpose: like insert_jobs, but also make jobs depend on the job before them
--- params:  specs json, spec_count int, spec_numbers int[], arguments jsonb, headers jsonb (all as for insert_jobs);
---          by position: follows smallint[] (the dependency's on_failure, or null for none)
--- returns: ids bigint[], as for insert_jobs
--- moves:   -> pending | scheduled | blocked
--- locks:   only the new rows
--- index:   queue_name_key
-with {{ insert_batch }},
-edge as (
-    insert into pgbroker.job_dependency (job_id, depends_on_job_id, on_failure, tenant_id)
-    select (select ids from new_ids)[position], (select ids from new_ids)[position - 1], on_failure, tenant_id
-    from unnest(%(spec_numbers)s::int[], %(follows)s::smallint[]) with ordinality as given (spec_number, on_failure, position)
-    join spec on spec.ordinality = spec_number
-    where on_failure is not null and exists (select from item)
-    order by position
+with spec as materialized (
+    {{ resolve_specs(json_populate_recordset(null::pgbroker.job_spec, %(specs)s::json) with ordinality) }}
+),
+item as materialized (
+    select spec_number, position::int - 1 as index, nullif(%(headers)s::jsonb -> position::int - 1, 'null') as headers
+    from unnest(%(spec_numbers)s::int[]) with ordinality as given (spec_number, position)
+    where (select count(*) from spec) = %(spec_count)s::int
+),
+inserted as (
+    {{ insert_jobs(user) }}
+    from item
+    join spec on spec.ordinality = item.spec_number
+    order by index
+    returning id
+),
+new_ids as materialized (
+    select array(select id from inserted order by id) as ids
+),
+inserted_payload as (
+    {{ insert_payloads((select ids from new_ids)[index + 1]) }}
+    from (
+        select spec.*, index, %(arguments)s::jsonb -> index as arguments, headers
+        from item
+        join spec on spec.ordinality = item.spec_number
+    ) as new_job
 )
 select ids from new_ids;

@@ -4,9 +4,7 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
-from django_pgbroker.domain.validation import NOT_GIVEN, TimeSpec
 from django_pgbroker.domain.workflows.completion import (
-    Completion,
     GroupCounters,
     GroupDecision,
     decide_group,
@@ -14,6 +12,7 @@ from django_pgbroker.domain.workflows.completion import (
 )
 from django_pgbroker.domain.workflows.dependency_states import AtDeadline, CompletionPolicy, GroupState
 from django_pgbroker.domain.workflows.edge_rules import describe_job
+from django_pgbroker.domain.workflows.plan import GroupSpec
 from django_pgbroker.store.arrays import array_of_booleans, array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway, Params
 from django_pgbroker.tenancy import is_visible
@@ -25,29 +24,6 @@ DELTA_BATCH = 5_000
 _ROOT_CAUSE_SCAN = 1_000
 
 _NO_CAUSE: tuple[int | None, str | None] = (None, None)
-
-
-class GroupSpec(NamedTuple):
-    """A run group to create.
-
-    Args:
-        tenant, name: Unique together.
-        fails_when_empty: Whether it fails if it is sealed without members.
-        parent_id: The group that it is a member of.
-        seal_by: The deadline for sealing it, by default none.
-        at_deadline: Whether it is sealed or cancelled at that deadline.
-        is_chain: Whether its members are the steps of a chain, whose result is that of the last step.
-    """
-
-    tenant: str
-    name: str
-    completion: Completion
-    fails_when_empty: bool = False
-    parent_id: int | None = None
-    created_by: str | None = None
-    seal_by: TimeSpec = NOT_GIVEN
-    at_deadline: AtDeadline = AtDeadline.CANCEL
-    is_chain: bool = False
 
 
 class FoundGroup(NamedTuple):
@@ -88,7 +64,6 @@ def create_run_group(gateway: CallerGateway, spec: GroupSpec) -> int | None:
             "seal_by_seconds": spec.seal_by.seconds,
             "seal_by_at": spec.seal_by.at,
             "at_deadline": int(spec.at_deadline),
-            "is_chain": spec.is_chain,
         },
     )
     return int(rows[0][0]) if rows else None

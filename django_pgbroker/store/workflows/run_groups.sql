@@ -4,15 +4,13 @@
 -- name: create_run_group
 -- purpose: insert a run group, optionally as a member of another
 -- params:  tenant, name text; completion_policy smallint, threshold float8; fails_when_empty boolean; parent_id bigint (or null);
---          created_by text; seal_by_seconds float8, seal_by_at timestamptz (both null: never); at_deadline smallint;
---          is_chain boolean
+--          created_by text; seal_by_seconds float8, seal_by_at timestamptz (both null: never); at_deadline smallint
 -- returns: id; no row when the tenant does not exist
 -- locks:   the new row; waits for a transaction that is inserting the same name
 -- index:   tenant_name_key
 with stored as (
     insert into pgbroker.run_group (
-        tenant_id, name, completion_policy, threshold, fails_when_empty, parent_id, created_by, seal_by, at_deadline,
-        is_chain
+        tenant_id, name, completion_policy, threshold, fails_when_empty, parent_id, created_by, seal_by, at_deadline
     )
     select
         tenant.id, %(name)s::text, %(completion_policy)s::smallint, %(threshold)s::float8,
@@ -20,7 +18,7 @@ with stored as (
         least(
             %(seal_by_at)s::timestamptz, pgbroker.clock() + make_interval(secs => %(seal_by_seconds)s::float8)
         ),
-        %(at_deadline)s::smallint, %(is_chain)s::boolean
+        %(at_deadline)s::smallint
     from pgbroker.tenant
     where tenant.name = %(tenant)s
     returning id

@@ -3,12 +3,12 @@
 import json
 import logging
 import time
-from collections.abc import Awaitable, Callable, Mapping, MutableMapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, MutableMapping
 from contextlib import nullcontext, suppress
 from contextvars import ContextVar
 from datetime import UTC, datetime
 from functools import cached_property
-from typing import Any, SupportsFloat, cast
+from typing import TYPE_CHECKING, Any, SupportsFloat, cast
 
 from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
@@ -24,11 +24,17 @@ from django_pgbroker.domain.schedules.occurrence_header import JobOccurrence, re
 from django_pgbroker.domain.stops import JobStopped, StopKind
 from django_pgbroker.domain.text import bounded_str, is_cheap_to_print
 from django_pgbroker.domain.workflows.parent_results import ParentResults
+from django_pgbroker.lazy import lazy_function
 from django_pgbroker.runtime.redaction import redact_fields, redacting
 from django_pgbroker.worker.handlers.link import JobLink
 from django_pgbroker.worker.handlers.log_capture import LOGGER_PREFIX, JobLogOnly, LogTarget, log_target
 from django_pgbroker.worker.handlers.parent_results import read_parent_results, read_signals
 from django_pgbroker.worker.handlers.steps import Step, StepStore
+
+if TYPE_CHECKING:
+    from django_pgbroker.operations.workflows import canvas
+
+_make_additions = lazy_function("django_pgbroker.operations.workflows.additions.Additions")
 
 _is_formatting = ContextVar("pgbroker_is_formatting", default=False)
 
@@ -144,6 +150,38 @@ class JobContext:
             return read(self._database, self.id)
         except SynchronousOnlyOperation as error:
             raise SynchronousOnlyOperation(f"{error} In an async handler, use `await ctx.{async_name}()`.") from error
+
+    def add(self, *steps: "canvas.Step | Iterable[canvas.Step]") -> None:
+        """Add jobs, chains, groups or chords to this job's run group, which then waits for them too.
+
+        Each step starts when this job completes, as if it followed it in a chain. Inside `transaction.atomic()`, the
+        steps are stored only if the transaction commits. A retry or a redrive skips a step if an earlier attempt has
+        added one with the same job types and arguments.
+
+        Args:
+            *steps: Signatures, chains, groups or chords, or a single iterable of them.
+
+        Raises:
+            InvalidOption: The job is not in a run group, or a step is invalid. See `enqueue()` for other exceptions.
+            JobStopped: The job is cancelled or has lost its lease.
+
+        Examples:
+            ```python
+            ctx.add(read_page.s(page.pk) | embed.s(page.pk) for page in pages)
+            ```
+        """
+        try:
+            self._additions.add(steps)
+        except SynchronousOnlyOperation as error:
+            raise SynchronousOnlyOperation(f"{error} In an async handler, use `await ctx.aadd()`.") from error
+
+    async def aadd(self, *steps: "canvas.Step | Iterable[canvas.Step]") -> None:
+        """Asynchronous version of `add()`."""
+        await sync_to_async(self.add)(*steps)
+
+    @cached_property
+    def _additions(self) -> Any:
+        return _make_additions(self._claim, self.tenant, self._database)
 
     @property
     def idempotency_key(self) -> str:

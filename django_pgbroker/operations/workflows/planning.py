@@ -1,0 +1,213 @@
+"""Turn chains, groups and chords into a flat plan, and store it. Nothing here recurses."""
+
+from collections.abc import Generator, Iterator
+from dataclasses import replace
+from secrets import token_hex
+from typing import Any, NamedTuple
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.errors import ForeignDependency, InvalidOption
+from django_pgbroker.domain.job_spec import NewJob
+from django_pgbroker.domain.options import NO_OPTIONS
+from django_pgbroker.domain.workflows.dependencies import MAX_EDGES, NO_LINKS, read_failure_policy, read_links
+from django_pgbroker.domain.workflows.plan import GroupSpec, Plan, PlanEdge, PlanGroup, PlanJob
+from django_pgbroker.operations.databases import alias_for_tenant, open_caller_gateway
+from django_pgbroker.operations.enqueue.pipeline import committing_with_receivers, run_pipeline
+from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_options
+from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
+from django_pgbroker.operations.handles import JobHandle
+from django_pgbroker.operations.signatures import Signature
+from django_pgbroker.operations.workflows.canvas import Chain, Group, Step
+from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
+from django_pgbroker.operations.workflows.run_groups import check_same_database, read_group
+from django_pgbroker.tenancy import choose_tenant
+
+type Edges = tuple[PlanEdge, ...]
+type Node = PlanJob | PlanGroup
+
+
+class _Place(NamedTuple):
+    """Where a step goes. Its first jobs depend on ``after``, and it becomes a member of ``within``.
+
+    ``tenant`` is that of the enclosing group, even for a step that isn't a member.
+    """
+
+    after: Edges = ()
+    within: PlanGroup | None = None
+    tenant: str | None = None
+
+
+#: Yields the steps inside a step. For each it receives, and finally it returns, the nodes that a next step waits for.
+type _Visit = Generator[tuple[Step, _Place], tuple[Node, ...], tuple[Node, ...]]
+
+
+def enqueue_workflow(step: Step, using: str | None) -> JobHandle[Any] | RunGroupHandle:
+    """Store a whole workflow, and return the handle of its last job or run group."""
+    planner = Planner(Plan(using or _choose_database(step)))
+    last = planner.add(step)
+    planner.store()
+    assert last.id is not None
+    if isinstance(last, PlanJob):
+        return JobHandle(last.id, planner.plan.using)
+    return RunGroupHandle(last.id, last.name, planner.plan.tenant, planner.plan.using)
+
+
+class Planner:
+    """Validates steps and collects their nodes in ``plan``, without a query."""
+
+    def __init__(self, plan: Plan) -> None:
+        self.plan = plan
+        self._jobs: list[NewJob] = []
+        #: The number of jobs so far that aren't callbacks.
+        self._steps = 0
+        self._ends_with_group: set[PlanGroup] = set()
+
+    def add(self, step: Step, after: Edges = ()) -> Node:
+        """Add a step, to the plan's ``own_group`` if it has one, and return its last node."""
+        place = _Place(after, self.plan.own_group, self.plan.tenant or None)
+        visits: list[_Visit] = []
+        while True:
+            last: Any = None
+            if isinstance(step, Signature):
+                self._steps += 1
+                last = (self._add_job(step, place),)
+            else:
+                visits.append(self._visit(step, place))
+            while visits:
+                try:
+                    step, place = visits[-1].send(last)
+                    break
+                except StopIteration as end:
+                    visits.pop()
+                    last = end.value
+            else:
+                node: Node = last[-1]
+                return node
+
+    def mark(self, start: int, edge: PlanEdge) -> None:
+        """Replace the first edge to ``edge.target`` among the jobs from position ``start``, or add it to the first."""
+        for job in self.plan.jobs[start:]:
+            if job.edges and job.edges[0].target is edge.target:
+                job.edges = (job.edges[0]._replace(addition=edge.addition), *job.edges[1:])
+                return
+        first, new = self.plan.jobs[start], self._jobs[start]
+        first.edges += (edge,)
+        self._jobs[start] = new._replace(spec=new.spec._replace(unmet=len(first.edges)))
+
+    def store(self) -> None:
+        """Store all nodes or none, and set their IDs."""
+        with committing_with_receivers(open_caller_gateway(self.plan.using)):
+            run_pipeline(self._jobs, is_project_call=True, plan=self.plan)
+
+    def _visit(self, step: Step, place: _Place) -> _Visit:
+        if isinstance(step, Group):
+            return self._visit_group(step, place)
+        assert not isinstance(step, Signature)
+        steps = step.steps if isinstance(step, Chain) else (step.header, step.body)
+        return self._visit_in_order(steps, step.on_failure, place)
+
+    def _visit_in_order(self, steps: tuple[Step, ...], on_failure: str, place: _Place) -> _Visit:
+        """In a group, the steps form a nested group. With ``release``, only the last one is a member."""
+        (after, within, tenant), policy, own = place, read_failure_policy(on_failure), None
+        inner = within if len(steps) == 1 else None
+        if within is not None and inner is None and on_failure != "release":
+            spec = read_group(f"chain:{token_hex(16)}", tenant=tenant)._replace(is_chain=True)
+            within = inner = own = self._add_group(spec, within)
+        ends: tuple[Node, ...] = ()
+        for number, step in enumerate(steps, 1):
+            before = self._steps
+            edges = (*after, *(PlanEdge(each, policy) for each in ends))
+            last = yield step, _Place(edges, within if number == len(steps) else inner, tenant)
+            # A group without jobs completes immediately, so the next step must also wait for the step before it.
+            after, ends = ((), last) if self._steps > before else (after, ends + last)
+            if len(ends) > MAX_EDGES:
+                raise InvalidOption(f"A chain can have at most {MAX_EDGES:,} empty groups in a row. Leave them out.")
+        return (own,) if own else ends
+
+    def _visit_group(self, step: Group, place: _Place) -> _Visit:
+        after, parent, tenant = place
+        options = step.group_options
+        if (given := options.get("parent")) is None:
+            options["tenant"] = options.get("tenant") or tenant
+        elif parent is not None:
+            raise InvalidOption(
+                "A nested group() cannot set parent= because the enclosing group() is its parent. Remove parent=."
+            )
+        spec = read_group(f"group:{token_hex(16)}" if step.name is None else step.name, **options)
+        if given is not None and spec.parent_id is not None:
+            check_same_database(self.plan.using, given)
+            parent = self.plan.open_groups.setdefault(spec.parent_id, PlanGroup(given.name, id=spec.parent_id))
+        group = self._add_group(spec, parent)
+        for outcome, signature in step.callbacks.items():
+            self._add_job(signature, _Place((PlanEdge(group, callback=outcome),), None, spec.tenant))
+        if step.on_failure is not None:
+            after = tuple(edge._replace(on_failure=read_failure_policy(step.on_failure)) for edge in after)
+        place = _Place(after, group, spec.tenant)
+        for each in step.steps:
+            yield each, place
+        return (group,)
+
+    def _add_group(self, spec: GroupSpec, parent: PlanGroup | None) -> PlanGroup:
+        self._check_tenant(spec.tenant, "run group", spec.name)
+        self.plan.nodes.append(group := PlanGroup(spec.name, spec, parent, rank=self.plan.rank))
+        if parent is not None:
+            parent.members += 1
+            self._ends_with_group.add(parent)
+        return group
+
+    def _add_job(self, step: Signature[Any], place: _Place) -> PlanJob:
+        plan, options, (after, within, tenant) = self.plan, step.options, place
+        if within is not None and options.group is not None:
+            raise InvalidOption(
+                "A step of group() cannot set group= because it already belongs to that run group. Remove group=."
+            )
+        own = None if options is NO_OPTIONS else read_links(options, is_member=within is not None)
+        links = own or NO_LINKS
+        links = links if links.tenant or not tenant else links._replace(tenant=tenant)
+        job = prepare_job(step.job_type, step.arguments, options, plan.using, links)
+        self._check_tenant(job.spec.tenant, "a job of type", job.spec.job_type)
+        self._jobs.append(job._replace(spec=job.spec._replace(unmet=len(after))) if after else job)
+        if within is not None:
+            within.members += own is None  # A job with links of its own is counted when they are stored.
+            if within in self._ends_with_group:
+                self._ends_with_group.remove(within)
+                plan.rank += 1
+        plan.nodes.append(node := PlanJob(within, after, plan.rank))
+        plan.jobs.append(node)
+        return node
+
+    def _check_tenant(self, tenant: str, kind: str, name: str) -> None:
+        self.plan.tenant = self.plan.tenant or tenant
+        if tenant != self.plan.tenant:
+            raise ForeignDependency(
+                f"The workflow belongs to tenant {self.plan.tenant!r}, but {kind} {name!r} in it belongs to "
+                f"{tenant!r}. Dependencies and run groups cannot cross tenants. Pass tenant={self.plan.tenant!r}."
+            )
+
+
+def list_signatures(step: Step) -> Iterator[tuple[Signature[Any], str | None]]:
+    """Yield all jobs of a step, including callbacks, each with the tenant that a group around it names."""
+    remaining: list[tuple[Step, str | None]] = [(step, None)]
+    while remaining:
+        step, tenant = remaining.pop()
+        if isinstance(step, Signature):
+            yield step, tenant
+        elif isinstance(step, Group):
+            parts = (*step.steps, *step.callbacks.values())
+            remaining += [(part, step.tenant or tenant) for part in reversed(parts)]
+        else:
+            parts = step.steps if isinstance(step, Chain) else (step.header, step.body)
+            remaining += [(part, tenant) for part in reversed(parts)]
+
+
+def _choose_database(step: Step) -> str:
+    """Return the database of the workflow's first job."""
+    settings = get_settings()
+    if not settings.has_several_databases:
+        return settings.database_of(settings.default_queue)
+    alias = alias_for_tenant(choose_tenant(step.tenant if isinstance(step, Group) else None))
+    for first, tenant in list_signatures(step):
+        options = replace(first.options, tenant=first.options.tenant or getattr(first.options.group, "tenant", tenant))
+        alias = settings.database_of(resolve_options(first.job_type, options, settings).queue)
+        break
+    return choose_workflow_connection(alias, "A workflow")
