@@ -77,7 +77,7 @@ def list_limits():
         "Tags": [options.MAX_TAGS],
         "Dependencies": [dependencies.MAX_EDGES, dependencies.MAX_ITEMS],
         "Jobs, chains": [canvas.MAX_STEPS],
-        "Nesting of chains": [canvas.MAX_NESTING],
+        "Nesting of groups": [canvas.MAX_NESTING],
         "Results in": [parent_results.MAX_RESULTS],
         "Nested run groups": [group_members.MAX_NESTED],
         "Job IDs": [jobs_by_id.MAX_IDS],

@@ -107,7 +107,7 @@ class InlineGateway(CallerGateway):
         for group_id in plan.open_groups:
             self._check_group(group_id)
         for node in plan.nodes:
-            node.id, parent_id = next(_ids), node.parent and node.parent.id
+            node.id, parent_id = next(_ids), node.parent.id if node.parent else None
             if isinstance(node, PlanJob):
                 nodes[node.id] = self._make_job(node, next(remaining), created_at)
             elif node.spec:
@@ -213,7 +213,7 @@ class InlineGateway(CallerGateway):
 
     def _sql_lock_member(self, **params: Any) -> list[Row]:
         job = _find(Job, params["id"])
-        group = _find(Group, job and job.group_id)
+        group = _find(Group, job.group_id if job else None)
         while group and group.spec.is_chain:
             group = _find(Group, group.group_id)
         return [(False, group.id, group.spec.name)] if group else []

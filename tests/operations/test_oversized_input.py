@@ -58,8 +58,8 @@ LISTS = {
 }
 
 SHAPES = {
-    "600 nested groups": lambda: nest(group, 600).enqueue(),
-    "600 nested chains": lambda: nest(lambda step: chain(step, add.s(1)), 600).enqueue(),
+    "2,000 nested groups": lambda: nest(group, 2_000).enqueue(),
+    "2,000 nested chains": lambda: nest(lambda step: chain(chain(step), on_failure="hold"), 1_000).enqueue(),
     "600 nested chords": lambda: nest(lambda step: chord([step], add.s(1)), 600).enqueue(),
     "40 levels of group(s, s)": lambda: nest(lambda step: group(step, step), 40).enqueue(),
     "40 levels of chain(s, s)": lambda: nest(lambda step: chain(step, step), 40).enqueue(),

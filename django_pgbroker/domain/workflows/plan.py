@@ -76,8 +76,8 @@ class PlanEdge(NamedTuple):
 class Plan:
     """The new run groups and jobs of one tenant. Each node refers only to earlier ones, or to ones that exist.
 
-    Results are ordered by creation time, with jobs before groups. So ``rank`` rises whenever a job follows a group of
-    the same parent, and each node is created one microsecond earlier for each rank that it lacks.
+    Jobs and groups have separate IDs, so the members of a group are ordered by creation time. ``rank`` rises whenever
+    these change between jobs and groups, and each node is created one microsecond earlier for each rank that it lacks.
 
     Attributes:
         jobs: The nodes that are jobs.

@@ -60,7 +60,7 @@ class Planner:
         self._jobs: list[NewJob] = []
         #: The number of jobs so far that aren't callbacks.
         self._steps = 0
-        self._ends_with_group: set[PlanGroup] = set()
+        self._last_is_group: dict[PlanGroup, bool] = {}
 
     def add(self, step: Step, after: Edges = ()) -> Node:
         """Add a step, to the plan's ``own_group`` if it has one, and return its last node."""
@@ -149,10 +149,9 @@ class Planner:
 
     def _add_group(self, spec: GroupSpec, parent: PlanGroup | None) -> PlanGroup:
         self._check_tenant(spec.tenant, "run group", spec.name)
-        self.plan.nodes.append(group := PlanGroup(spec.name, spec, parent, rank=self.plan.rank))
         if parent is not None:
             parent.members += 1
-            self._ends_with_group.add(parent)
+        self.plan.nodes.append(group := PlanGroup(spec.name, spec, parent, rank=self._rank(parent, is_group=True)))
         return group
 
     def _add_job(self, step: Signature[Any], place: _Place) -> PlanJob:
@@ -169,12 +168,15 @@ class Planner:
         self._jobs.append(job._replace(spec=job.spec._replace(unmet=len(after))) if after else job)
         if within is not None:
             within.members += own is None  # A job with links of its own is counted when they are stored.
-            if within in self._ends_with_group:
-                self._ends_with_group.remove(within)
-                plan.rank += 1
-        plan.nodes.append(node := PlanJob(within, after, plan.rank))
+        plan.nodes.append(node := PlanJob(within, after, self._rank(within, is_group=False)))
         plan.jobs.append(node)
         return node
+
+    def _rank(self, parent: PlanGroup | None, *, is_group: bool) -> int:
+        if parent is not None:
+            self.plan.rank += self._last_is_group.get(parent, is_group) != is_group
+            self._last_is_group[parent] = is_group
+        return self.plan.rank
 
     def _check_tenant(self, tenant: str, kind: str, name: str) -> None:
         self.plan.tenant = self.plan.tenant or tenant

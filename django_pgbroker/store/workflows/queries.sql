@@ -439,8 +439,8 @@ with recursive edge as materialized (
     select 0, null, %(group_id)s::bigint, false
     where %(group_id)s::bigint is not null
 ),
-nested (edge_id, id, is_chain, state, completed_count, place, level) as (
-    select edge.id, top.id, top.is_chain, top.state, top.completed_count, array[]::bigint[], 1
+nested (edge_id, id, is_chain, state, completed_count, place) as (
+    select edge.id, top.id, top.is_chain, top.state, top.completed_count, array[]::bigint[]
     from edge
     cross join lateral (
         select id, is_chain, state, completed_count
@@ -451,8 +451,7 @@ nested (edge_id, id, is_chain, state, completed_count, place, level) as (
     union all
     select
         nested.edge_id, inner_group.id, inner_group.is_chain, inner_group.state, inner_group.completed_count,
-        nested.place || array[(extract(epoch from inner_group.created_at) * 1000000)::bigint, 1, inner_group.id],
-        nested.level + 1
+        nested.place || array[(extract(epoch from inner_group.created_at) * 1000000)::bigint, 1, inner_group.id]
     from nested
     cross join lateral (
         select id, is_chain, state, completed_count, created_at
@@ -462,8 +461,7 @@ nested (edge_id, id, is_chain, state, completed_count, place, level) as (
         order by run_group.parent_id, run_group.id
         limit %(most)s::bigint
     ) as inner_group
-    where nested.level < 100
-      and (
+    where (
           not nested.is_chain
           or nested.state = {{ group.completed }}
           and inner_group.id = (
