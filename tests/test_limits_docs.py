@@ -33,7 +33,7 @@ from django_pgbroker.operations.enqueue.input_limit import INPUT_FACTOR, find_in
 from django_pgbroker.operations.failures import breakers as breaker_actions
 from django_pgbroker.operations.limits import actions as limit_actions
 from django_pgbroker.operations.schedules import manual_runs
-from django_pgbroker.operations.workflows import canvas, group_members
+from django_pgbroker.operations.workflows import canvas
 from django_pgbroker.worker import options as worker_options
 from django_pgbroker.worker import supervisor
 from django_pgbroker.worker.handlers import steps
@@ -79,7 +79,6 @@ def list_limits():
         "Jobs, chains": [canvas.MAX_STEPS],
         "Nesting of groups": [canvas.MAX_NESTING],
         "Results in": [parent_results.MAX_RESULTS],
-        "Nested run groups": [group_members.MAX_NESTED],
         "Job IDs": [jobs_by_id.MAX_IDS],
         "Rows": [pages.MAX_ROWS],
         "Aliases": [job_types._MAX_ALIASES],

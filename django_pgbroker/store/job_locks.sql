@@ -45,13 +45,14 @@ and (%(created_before)s::timestamptz is null or created_at < %(created_before)s:
 -- purpose: lock live jobs by ID
 -- params:  ids bigint[]
 -- returns: id, state, queue, tenant, job_type (names), priority
--- locks:   the jobs' rows by id, waiting for claims and other actions
+-- locks:   the jobs' rows by id, waiting for claims and other actions, but not for a handler's transaction that has saved
+--          a step or added jobs
 -- index:   job_pkey
 select {{ matched_columns }}
 from pgbroker.job
 where id = any (%(ids)s::bigint[])
 order by id
-for update;
+for no key update;
 
 
 -- name: lock_archived_jobs
@@ -102,7 +103,7 @@ where id > %(after)s::bigint
   and {{ job_filter }}
 order by id
 limit %(batch)s::bigint
-for update;
+for no key update;
 
 
 -- name: lock_matching_in_group

@@ -230,13 +230,13 @@ def test_redriving_a_job_does_not_restore_members_of_a_cancelled_group(gateway, 
 
 
 def test_members_that_an_earlier_batch_cancels_are_not_restored(gateway, monkeypatch):
-    find_members = group_members.find_live_members
+    change_by_id = group_members.JobChange.change_by_id
 
-    def find_after_maintenance(*args, **kwargs):
+    def change_after_maintenance(*args):
         run_maintenance_until_idle(gateway)
-        return find_members(*args, **kwargs)
+        return change_by_id(*args)
 
-    monkeypatch.setattr(group_members, "find_live_members", find_after_maintenance)
+    monkeypatch.setattr(group_members.JobChange, "change_by_id", change_after_maintenance)
     monkeypatch.setattr(group_members, "BATCH", 1)
     with run_group("payouts") as group:
         first = group.enqueue(JOB, {})

@@ -223,14 +223,3 @@ def has_lock_waiter():
     with connection.cursor() as cursor:
         cursor.execute("select count(*) from pg_locks where not granted")
         return cursor.fetchone()[0] > 0
-
-
-def test_cancel_is_refused_if_there_are_too_many_nested_groups(group, monkeypatch):
-    monkeypatch.setattr(group_actions, "MAX_NESTED", 2)
-    factories.RunGroupFactory(parent=group)
-
-    with pytest.raises(ActionRefused, match=mentioning(2)):
-        cancel_group(group.pk, actor="ada", reason="enough")
-
-    group.refresh_from_db()
-    assert group.sealed_at is None

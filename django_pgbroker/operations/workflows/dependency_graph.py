@@ -81,7 +81,7 @@ def _find_dead(gateway: CallerGateway, group_ids: Iterable[int], limit: int) -> 
     """Return the dead letters among the first finished members of the groups, as a map from job ID to group ID."""
     found: dict[int, int] = {}
     for group_id in group_ids:
-        ids = queries.find_failed_members(gateway, group_id, after=0, rows=SCANNED_MEMBERS).ids[:SCANNED_MEMBERS]
+        ids = queries.find_failed_members(gateway, [group_id], after=0, rows=SCANNED_MEMBERS).ids[:SCANNED_MEMBERS]
         labels = queries.describe_jobs(gateway, ids)
         dead = [job_id for job_id, label in labels.items() if label.state is JobState.DEAD]
         found |= dict.fromkeys(dead[: min(MAX_DEAD_PER_GROUP, limit - len(found))], group_id)

@@ -1,7 +1,10 @@
 """The public actions on run groups: cancel, redrive and seal."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
+
+from django.db import OperationalError
 
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action_report import ActionReport
@@ -15,26 +18,26 @@ from django_pgbroker.operations.actions.permissions import require
 from django_pgbroker.operations.actions.runner import ActionRun
 from django_pgbroker.operations.actors import ActorLike, read_actor
 from django_pgbroker.operations.databases import alias_for_id, open_caller_gateway
+from django_pgbroker.operations.workflows.group_closing import (
+    LOCK_TIMEOUT_MILLISECONDS,
+    close_groups,
+    find_group_ids,
+    is_blocked,
+)
 from django_pgbroker.operations.workflows.group_lookup import resolve_group
 from django_pgbroker.operations.workflows.group_members import (
-    MAX_NESTED,
     MEMBER_ACTIONS,
     change_members,
     enqueue_group_job,
     estimate_members,
 )
-from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.workflows.queries import FoundGroup, find_nested_groups
+from django_pgbroker.store.workflows.queries import FoundGroup
 from django_pgbroker.store.workflows.run_groups import (
     begin_seal,
     mark_cancelled,
-    require_all_members,
     seal_run_groups,
     unmark_cancelled,
 )
-
-#: The maximum wait for the lock on a group's row.
-_LOCK_TIMEOUT_MILLISECONDS = 3_000
 
 
 def cancel_group(
@@ -54,8 +57,8 @@ def cancel_group(
     it. A group that was not yet sealed never completes. Members that a failed dependency had cancelled stay cancelled
     if you redrive that dependency.
 
-    Members are cancelled in batches. Outside a transaction, each batch is committed separately, and you can call this
-    again after an error to cancel the rest.
+    Members are cancelled in batches, including those that other members add meanwhile. Outside a transaction, each
+    batch is committed separately, and a background job cancels any that another transaction keeps locked.
 
     Args:
         meant: The run group's ID or name. `"#7"` always means the ID 7.
@@ -80,11 +83,7 @@ def cancel_group(
     action = actions.CANCEL_GROUP
     run, group = _resolve_and_authorize(action, meant, actor, reason, source, using, tenant)
     with wrapping_errors(action):
-        group_ids, is_changed = _cancel_groups(run, group)
-        report = _change(run, {}, group, group_ids, in_background)
-        if report.changed or report.background_job_id:
-            with run.gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
-                mark_cancelled(run.gateway, [group.id], even_if_failed=True)
+        report, is_changed = _cancel(run, group, in_background)
         if not is_changed:
             _audit_members(run, group, report)
     if is_changed and not _has_effect(report):
@@ -125,11 +124,10 @@ def redrive_group(
     run, group = _resolve_and_authorize(action, meant, actor, reason, source, using, tenant)
     with wrapping_errors(action):
         options = {"keep_attempts": keep_attempts}
-        group_ids = _find_group_ids(run.gateway, group.id)
-        report = _change(run, options, group, group_ids, in_background)
+        report = _change(run, options, group, in_background)
         if report.changed or report.background_job_id:
-            with run.gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
-                unmark_cancelled(run.gateway, group_ids)
+            with run.gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):
+                unmark_cancelled(run.gateway, find_group_ids(run.gateway, group.id))
         _audit_members(run, group, report)
     return _require_effect(report, f"Run group {group.name!r} has no dead, cancelled or expired members.")
 
@@ -161,7 +159,7 @@ def seal_group(
     with wrapping_errors(action):
         if not run.gateway.is_in_transaction:
             begin_seal(run.gateway, [group.id])
-        with run.gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
+        with run.gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):
             if not seal_run_groups(run.gateway, [group.id]):
                 return False
             _write_audit(run, group, {"sealed": [group.id]})
@@ -186,56 +184,28 @@ def _resolve_and_authorize(  # noqa: PLR0917
     return ActionRun(action, requester, gateway), group
 
 
-def _cancel_groups(run: ActionRun, group: FoundGroup) -> tuple[list[int], bool]:
-    """Cancel a group and its nested groups, but not their members. Return their IDs and whether any changed.
+def _cancel(run: ActionRun, group: FoundGroup, in_background: bool | None) -> tuple[ActionReport, bool]:
+    """Return the report on the members, and whether a group changed. A job does whatever is locked for too long."""
+    report, changes = ActionReport(run.action.name), []
 
-    The intent to seal is committed first, so that sealing only waits for transactions that are already adding members.
-    That commit records the whole cancellation, because a producer or a maintenance task may seal first.
-    """
-    gateway = run.gateway
-    reason = ": ".join(filter(None, (f"cancelled by {run.actor.name}", run.actor.reason)))
+    def record(after: Mapping[str, Any]) -> None:
+        _write_audit(run, group, after)
+        changes.append(after)
 
-    def record_cancellation(group_ids: list[int], closed: set[int]) -> bool:
-        mark_cancelled(gateway, group_ids)
-        changes = {"sealed": sorted(closed), "need_all": require_all_members(gateway, group_ids)}
-        if after := {change: ids for change, ids in changes.items() if ids}:
-            _write_audit(run, group, after)
-        return bool(after)
-
-    sealing, is_changed = set[int](), False
-    if not gateway.is_in_transaction:
-        with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
-            group_ids = _find_group_ids(gateway, group.id)
-            sealing = set(begin_seal(gateway, group_ids, reason=reason, is_cancel=True))
-            is_changed = record_cancellation(group_ids, sealing)
-    with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
-        group_ids, sealed = _seal_all(gateway, group.id, reason)
-        is_changed |= record_cancellation(group_ids, set(sealed) - sealing)
-    return group_ids, is_changed
-
-
-def _seal_all(gateway: CallerGateway, group_id: int, reason: str) -> tuple[list[int], list[int]]:
-    """Seal a group and its nested groups. Return the IDs of all of them, and of those that were newly sealed.
-
-    Outer groups come first, because a group that is being added only becomes visible once its parent is sealed.
-    """
-    group_ids, sealed = [group_id], list[int]()
-    while True:
-        sealed += seal_run_groups(gateway, group_ids, reason=reason, is_cancel=True)
-        found = _find_group_ids(gateway, group_id)
-        if set(found) <= set(group_ids):
-            return group_ids, sealed
-        group_ids = found
-
-
-def _find_group_ids(gateway: CallerGateway, group_id: int) -> list[int]:
-    found = find_nested_groups(gateway, group_id, MAX_NESTED)
-    if len(found) >= MAX_NESTED:
-        raise ActionRefused(
-            f"The run group has more than {MAX_NESTED:,} nested groups. Apply the action to each nested group "
-            "separately."
-        )
-    return found
+    try:
+        blocked = close_groups(run.gateway, group.id, run.actor, record)
+        report = _change(run, {}, group, in_background)
+        if report.changed or report.background_job_id:
+            with run.gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):
+                mark_cancelled(run.gateway, [group.id], even_if_failed=True)
+    except OperationalError as error:
+        if not is_blocked(run.gateway, error):
+            raise
+        blocked = error
+    if blocked and not report.background_job_id:
+        job = _change(run, {}, group, in_background=True)
+        report = replace(report, background_job_id=job.background_job_id, blocked_reason=job.blocked_reason)
+    return report, bool(changes)
 
 
 def _target(group: FoundGroup) -> dict[str, int | str]:
@@ -255,9 +225,7 @@ def _audit_members(run: ActionRun, group: FoundGroup, report: ActionReport) -> N
     _write_audit(run, group, after, max(report.changed, 1))
 
 
-def _change(
-    run: ActionRun, options: Mapping[str, Any], group: FoundGroup, group_ids: Sequence[int], in_background: bool | None
-) -> ActionReport:
+def _change(run: ActionRun, options: Mapping[str, Any], group: FoundGroup, in_background: bool | None) -> ActionReport:
     change = JobChange(
         run.action,
         options,
@@ -267,11 +235,11 @@ def _change(
         audit_action=MEMBER_ACTIONS[run.action.name],
     )
     if in_background is None:
-        found, is_complete = estimate_members(change, group_ids)
+        found, is_complete = estimate_members(change, group.id)
         in_background = found > MAX_FOREGROUND_JOBS or not is_complete
     if in_background:
         return enqueue_group_job(change, group.id, _target(group))
-    return change_members(change, group_ids)
+    return change_members(change, group.id)
 
 
 def _require_effect(report: ActionReport, message: str) -> ActionReport:

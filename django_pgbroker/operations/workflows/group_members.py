@@ -9,19 +9,19 @@ from typing import Any
 
 from django_pgbroker.domain.action_report import ActionReport, RefusalKind
 from django_pgbroker.domain.actions import CANCEL_GROUP, CANCEL_JOB, REDRIVE_GROUP, REDRIVE_JOB, get_action
-from django_pgbroker.domain.directives import Cancel
+from django_pgbroker.domain.directives import Cancel, Snooze
 from django_pgbroker.domain.names import GROUP_JOB_TYPE
 from django_pgbroker.operations.actions.background import read_stored_actor, run_in_background, write_actor
 from django_pgbroker.operations.actions.job_batch import BATCH, JobChange
 from django_pgbroker.operations.actions.permissions import is_allowed
 from django_pgbroker.operations.databases import committing, open_caller_gateway
+from django_pgbroker.operations.workflows.group_closing import LOCK_TIMEOUT_MILLISECONDS, close_groups, find_group_ids
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.job_locks import find_cutoff
 from django_pgbroker.store.workflows.queries import (
     count_group_members,
     find_failed_members,
     find_live_members,
-    find_nested_groups,
 )
 from django_pgbroker.store.workflows.redrive import keep_cancelled
 from django_pgbroker.store.workflows.run_groups import aggregate_groups
@@ -34,20 +34,19 @@ SCANNED_MEMBERS = 5_000
 
 #: The maximum number of unaggregated deltas that are added to each group's counts.
 _MAX_DELTAS = 10_000
-#: The maximum number of groups nested in one group, at any depth.
-MAX_NESTED = 10_000
-#: The maximum wait for the lock on a member.
-_LOCK_TIMEOUT_MILLISECONDS = 3_000
+
+#: How long the built-in job waits if a transaction that is adding members keeps it from sealing a group.
+_BLOCKED_SECONDS = 1
 
 
 def change_members(
     change: JobChange,
-    group_ids: Sequence[int],
+    group_id: int,
     *,
     finished_before: datetime | None = None,
     on_step: Callable[[ActionReport], None] = lambda _report: None,
 ) -> ActionReport:
-    """Cancel the live members or redrive the failed members, in ID order within each group.
+    """Cancel the live members or redrive the failed members of a group and its nested groups.
 
     After an error, earlier batches stay committed.
 
@@ -56,15 +55,22 @@ def change_members(
         finished_before: Skip members that finished later, so that none is redriven twice.
         on_step: Receives the report so far between transactions. It can raise an exception to stop.
     """
+    gateway = change.gateway
+    group_ids = find_group_ids(gateway, group_id)
     if change.action is not CANCEL_GROUP:
         return _redrive_members(change, group_ids, finished_before, on_step)
-    report = ActionReport(change.action.name)
+    report, tried = ActionReport(change.action.name), set[int]()
     # This comes first too, so that a member that a concurrent redrive restores is live in time to be cancelled.
     kept = _keep_members_cancelled(change, group_ids, lambda: on_step(report))
-    for group_id in group_ids:
-        for ids in _walk_live(change.gateway, group_id):
+    # A member can add others until it is cancelled. Running ones come first, because they can hold locks on the rest.
+    while any(found := [[each for each in ids if each not in tried] for ids in find_live_members(gateway, group_id)]):
+        if (current := find_group_ids(gateway, group_id)) != group_ids:
+            close_groups(gateway, group_id, change.actor)
+            group_ids = current
+        for ids in (batch for each in found for batch in batched(each, BATCH)):
             on_step(report)
             report += _drop_stale_refusals(change.change_by_id(ids))
+            tried.update(ids)
     kept += _keep_members_cancelled(change, group_ids, lambda: on_step(report))
     return report if report.changed else replace(report, changed=kept)
 
@@ -77,12 +83,11 @@ def _keep_members_cancelled(change: JobChange, group_ids: Sequence[int], on_step
         return is_allowed(change.actor, change.action, queue=queue, tenant=tenant)
 
     gateway, kept = change.gateway, 0
-    for group_id, counts in count_group_members(gateway, group_ids, _MAX_DELTAS).items():
-        if counts.cancelled or not counts.is_exact:
-            for ids in _walk_failed(gateway, group_id, None):
-                on_step()
-                with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
-                    kept += keep_cancelled(gateway, ids, may_cancel)
+    counts = count_group_members(gateway, group_ids, _MAX_DELTAS)
+    for ids in _walk_failed(gateway, [each for each, own in counts.items() if own.cancelled or not own.is_exact], None):
+        on_step()
+        with gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):
+            kept += keep_cancelled(gateway, ids, may_cancel)
     return kept
 
 
@@ -94,9 +99,7 @@ def _redrive_members(
 ) -> ActionReport:
     """Redrive in rounds, because a member that depends on another of the groups is refused until that reopens."""
     report = ActionReport(change.action.name)
-    batches: Iterable[Sequence[int]] = (
-        ids for group_id in group_ids for ids in _walk_failed(change.gateway, group_id, finished_before)
-    )
+    batches: Iterable[Sequence[int]] = _walk_failed(change.gateway, group_ids, finished_before)
     while True:
         changed_before = report.changed
         refused: list[int] = []
@@ -114,29 +117,24 @@ def _redrive_members(
         batches = batched(sorted(refused), BATCH)
 
 
-def estimate_members(change: JobChange, group_ids: Sequence[int]) -> tuple[int, bool]:
+def estimate_members(change: JobChange, group_id: int) -> tuple[int, bool]:
     """Return the number of members to change according to the groups' counters, and whether it is exact."""
-    counts = count_group_members(change.gateway, group_ids, _MAX_DELTAS).values()
+    counts = count_group_members(change.gateway, find_group_ids(change.gateway, group_id), _MAX_DELTAS).values()
     found = sum(each.open if change.action is CANCEL_GROUP else each.finished - each.completed for each in counts)
     return found, all(each.is_exact for each in counts)
 
 
-def _walk_live(gateway: CallerGateway, group_id: int) -> Iterator[list[int]]:
-    last_id = 0
-    while ids := find_live_members(gateway, group_id, after=last_id, batch=BATCH):
-        yield ids
-        last_id = ids[-1]
-
-
-def _walk_failed(gateway: CallerGateway, group_id: int, finished_before: datetime | None) -> Iterator[list[int]]:
-    last_id: int | None = 0
-    while last_id is not None:
+def _walk_failed(
+    gateway: CallerGateway, group_ids: Sequence[int], finished_before: datetime | None
+) -> Iterator[Sequence[int]]:
+    start, last_id = 0, 0
+    while groups := group_ids[start : start + BATCH]:
         found = find_failed_members(
-            gateway, group_id, after=last_id, rows=SCANNED_MEMBERS, finished_before=finished_before
+            gateway, groups, after=last_id, rows=SCANNED_MEMBERS, finished_before=finished_before
         )
-        for ids in batched(found.ids, BATCH):
-            yield list(ids)
-        last_id = found.reached
+        yield from batched(found.ids, BATCH)
+        passed, last_id = found.reached or (BATCH, 0)
+        start += passed
 
 
 def _drop_stale_refusals(report: ActionReport) -> ActionReport:
@@ -171,16 +169,18 @@ def change_group_in_background(
         )
         if not is_allowed(change.actor, change.action):
             raise Cancel(f"{change.actor.name} no longer has permission for this action")
-        group_ids = find_nested_groups(change.gateway, run_group, MAX_NESTED)
-        total, _ = estimate_members(change, group_ids)
+        blocked = close_groups(change.gateway, run_group, change.actor) if change.action is CANCEL_GROUP else None
+        total, _ = estimate_members(change, run_group)
 
         def report_progress(report: ActionReport) -> None:
             ctx.raise_if_stopped()
             ctx.progress(report.changed, max(total, report.changed) or None, change.action.done)
 
         report = change_members(
-            change, group_ids, finished_before=datetime.fromisoformat(asked_at), on_step=report_progress
+            change, run_group, finished_before=datetime.fromisoformat(asked_at), on_step=report_progress
         )
+    if blocked:
+        raise Snooze(_BLOCKED_SECONDS)
     report_progress(report)
     return {"changed": report.changed, "refused": report.refused}
 

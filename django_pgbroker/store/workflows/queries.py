@@ -41,9 +41,13 @@ class JobCounts(NamedTuple):
 
 
 class FailedMembers(NamedTuple):
-    """The members that can be redriven among those scanned, and the last ID scanned."""
+    """The members that can be redriven among those scanned.
 
-    reached: int | None
+    Args:
+        reached: The index of the last group scanned and the ID of its last member, or ``None`` if none is left.
+    """
+
+    reached: tuple[int, int] | None
     ids: list[int]
 
 
@@ -100,19 +104,22 @@ def find_nested_groups(gateway: CallerGateway | Gateway, group_id: int, limit: i
     return [int(each) for (each,) in gateway.fetch("find_nested_groups", {"group_id": group_id, "most": limit})]
 
 
-def find_live_members(gateway: CallerGateway, group_id: int, *, after: int, batch: int) -> list[int]:
-    """Return the IDs of a group's next unfinished jobs."""
-    params = {"group_id": group_id, "after": after, "batch": batch}
-    return [int(job_id) for (job_id,) in gateway.fetch("find_live_members", params)]
+def find_live_members(gateway: CallerGateway, group_id: int) -> tuple[list[int], list[int]]:
+    """Return the IDs of the running and of the waiting jobs in a group and its nested groups."""
+    [(running, waiting)] = gateway.fetch("find_live_members", {"group_id": group_id})
+    return running, waiting
 
 
 def find_failed_members(
-    gateway: CallerGateway, group_id: int, *, after: int, rows: int, finished_before: datetime | None = None
+    gateway: CallerGateway, group_ids: Iterable[int], *, after: int, rows: int, finished_before: datetime | None = None
 ) -> FailedMembers:
-    """Return the dead, cancelled and expired jobs among the next ``rows`` finished members of a group."""
-    params = {"group_id": group_id, "after": after, "rows": rows, "finished_before": finished_before}
-    [(reached, ids)] = gateway.fetch("find_failed_members", params)
-    return FailedMembers(reached, list(ids))
+    """Return the dead, cancelled and expired jobs among the next ``rows`` finished members of these groups.
+
+    The scan starts after the ID ``after`` in the first group.
+    """
+    params = {"group_ids": array_of_integers(group_ids), "after": after, "rows": rows}
+    [(last, ids)] = gateway.fetch("find_failed_members", {**params, "finished_before": finished_before})
+    return FailedMembers(last and (last[0] - 1, last[1]), list(ids))
 
 
 def read_edges(

@@ -270,28 +270,46 @@ select id from few order by id;
 
 
 -- name: find_live_members
--- purpose: list the next unfinished jobs of a run group
--- params:  group_id bigint, after bigint (an id), batch bigint
--- returns: id, ascending
--- index:   job_group
--- The array and the two sort columns keep the planner off the primary key, as in count_group_members.
-select id
-from pgbroker.job
-where run_group_id is not null
-  and run_group_id = any (array[%(group_id)s::bigint])
-  and id > %(after)s::bigint
-order by run_group_id, id
-limit %(batch)s::bigint;
+-- purpose: list the unfinished jobs of a run group and its nested groups
+-- params:  group_id bigint
+-- returns: the IDs of the running jobs, and those of the others, both ascending
+-- index:   run_group_parent, job_group
+-- With one snapshot, a job that adds members and completes is either listed itself, or they are.
+-- The arrays and the two sort columns keep the planner off the primary keys, as in count_group_members.
+with recursive nested as (
+    select %(group_id)s::bigint as id
+    union all
+    select run_group.id
+    from nested
+    cross join lateral (
+        select id
+        from pgbroker.run_group
+        where run_group.parent_id is not null and run_group.parent_id = any (array[nested.id])
+        order by run_group.parent_id, run_group.id
+    ) as run_group
+)
+select
+    coalesce(array_agg(member.id order by member.id) filter (where state = {{ job.running }}), '{}'),
+    coalesce(array_agg(member.id order by member.id) filter (where state <> {{ job.running }}), '{}')
+from nested
+cross join lateral (
+    select id, state
+    from pgbroker.job
+    where run_group_id is not null and run_group_id = any (array[nested.id])
+    order by run_group_id, id
+) as member;
 
 
 -- name: find_failed_members
--- purpose: find the dead, cancelled and expired jobs among the next finished members of a run group
--- params:  group_id bigint, after bigint (an id), rows bigint (scanned), finished_before timestamptz (or null)
--- returns: the last ID scanned (null: no rows are left), the IDs found in ascending order
+-- purpose: find the dead, cancelled and expired jobs among the next finished members of run groups, taken in turn
+-- params:  group_ids bigint[], after bigint (an id in the first group), rows bigint (scanned), finished_before timestamptz
+--          (or null)
+-- returns: the last member scanned, as its group's position from 1 and its ID (null: no rows are left); the IDs found in
+--          ascending order
 -- index:   archived_job_group
 -- The array and the two sort columns keep the planner off the primary key, as in count_group_members.
 select
-    max(id),
+    case when count(*) = %(rows)s::bigint then max(array[position, id]) end,
     coalesce(
         array_agg(id order by id) filter (
             where state in ({{ job.cancelled }}, {{ job.expired }}, {{ job.dead }})
@@ -300,12 +318,17 @@ select
         '{}'
     )
 from (
-    select id, state, finished_at
-    from pgbroker.archived_job
-    where run_group_id is not null
-      and run_group_id = any (array[%(group_id)s::bigint])
-      and id > %(after)s::bigint
-    order by run_group_id, id
+    select position, member.*
+    from unnest(%(group_ids)s::bigint[]) with ordinality as wanted (id, position)
+    cross join lateral (
+        select id, state, finished_at
+        from pgbroker.archived_job
+        where run_group_id is not null
+          and run_group_id = any (array[wanted.id])
+          and id > case when position = 1 then %(after)s::bigint else 0 end
+        order by run_group_id, id
+        limit %(rows)s::bigint
+    ) as member
     limit %(rows)s::bigint
 ) as few;
 
