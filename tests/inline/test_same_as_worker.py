@@ -285,3 +285,17 @@ def test_run_jobs_raises_the_error_of_a_handler(fail):
 
     with pytest.raises(KeyError):
         run_jobs()
+
+
+def test_a_member_adds_each_step_once(echo):
+    @job("test.split", max_attempts=2, retry=Constant(0))
+    def split(ctx):
+        ctx.add(echo.s(1), echo.s(2) | echo.s(3), echo.s())
+        if ctx.attempt == 1:
+            raise KeyError("broken")
+        return 0
+
+    last = chord([echo.s(5) | split.s()], echo.s()).enqueue()
+    run_jobs(raise_errors=False)
+
+    assert last.result() == [0, 1, 3, [0]]

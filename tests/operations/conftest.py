@@ -18,8 +18,9 @@ __all__ = ["gateway", "notified_queues", "other_gateway", "rows"]
 @pytest.fixture(autouse=True)
 def long_lock_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep a slow machine from causing lock timeouts. Tests of a lock timeout set a short one themselves."""
-    for module in ("actions.job_batch", "workflows.group_actions", "workflows.group_members"):
-        monkeypatch.setattr(f"django_pgbroker.operations.{module}._LOCK_TIMEOUT_MILLISECONDS", 30_000)
+    monkeypatch.setattr("django_pgbroker.operations.actions.job_batch._LOCK_TIMEOUT_MILLISECONDS", 30_000)
+    for module in ("group_actions", "group_closing", "group_members"):
+        monkeypatch.setattr(f"django_pgbroker.operations.workflows.{module}.LOCK_TIMEOUT_MILLISECONDS", 30_000)
     monkeypatch.setattr("django_pgbroker.operations.workflows.run_group_handle.SEAL_TIMEOUT_MILLISECONDS", 30_000)
     for module in ("changes", "sync"):
         monkeypatch.setattr(f"django_pgbroker.operations.schedules.{module}.LOCK_TIMEOUT_MILLISECONDS", 30_000)

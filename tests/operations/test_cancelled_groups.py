@@ -8,7 +8,6 @@ from django.db import connection, transaction
 
 from django_pgbroker import (
     ActionRefused,
-    BrokerDatabaseError,
     GroupSealed,
     at_least,
     cancel_group,
@@ -23,7 +22,7 @@ from django_pgbroker import (
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.models import ArchivedJob, AuditEntry, RunGroup
-from django_pgbroker.operations.workflows import group_actions, group_members
+from django_pgbroker.operations.workflows import group_closing, group_members
 from django_pgbroker.store.workflows.run_groups import begin_seal
 from tests.fixtures.schedules import JOB
 from tests.maintenance.test_group_sealer import make_overdue, tick
@@ -117,12 +116,11 @@ def test_cancelled_all_finished_group_fails_then_completes_after_redrive(gateway
 
 
 def test_maintenance_finishes_cancel_that_timed_out_before_sealing(gateway, other_gateway, monkeypatch):
-    monkeypatch.setattr(group_actions, "_LOCK_TIMEOUT_MILLISECONDS", 50)
+    monkeypatch.setattr(group_closing, "LOCK_TIMEOUT_MILLISECONDS", 50)
     group = open_group("payouts", at_deadline="seal")
     with other_gateway.transaction():
         other_gateway.connection.execute("select from pgbroker.run_group for key share")
-        with pytest.raises(BrokerDatabaseError):
-            cancel_group("payouts", actor="ada")
+        assert cancel_group("payouts", actor="ada").background_job_id
 
     tick(gateway)
     run_maintenance_until_idle(gateway)
@@ -142,14 +140,13 @@ def test_group_sealed_by_deadline_keeps_its_reason_when_completed(gateway):
 
 @pytest.mark.parametrize("sealer", ["producer", "producer in a transaction", "operator", "producer who dies"])
 def test_seal_racing_with_cancel_does_not_complete_group(gateway, other_gateway, monkeypatch, sealer):
-    monkeypatch.setattr(group_actions, "_LOCK_TIMEOUT_MILLISECONDS", 50)
+    monkeypatch.setattr(group_closing, "LOCK_TIMEOUT_MILLISECONDS", 50)
     group = open_group("payouts")
     finish(group.enqueue(JOB, {}))
     receipt = enqueue(JOB, {}, depends_on=group)
     with other_gateway.transaction():
         other_gateway.connection.execute("select from pgbroker.run_group for key share")
-        with pytest.raises(BrokerDatabaseError):
-            cancel_group("payouts", actor="ada", reason="wrong data")
+        assert cancel_group("payouts", actor="ada", reason="wrong data").background_job_id
     with pytest.raises(GroupSealed):
         group.enqueue(JOB, {})
 
@@ -168,13 +165,12 @@ def test_seal_racing_with_cancel_does_not_complete_group(gateway, other_gateway,
 
 
 def test_cancel_finished_by_maintenance_fails_sealed_parent_and_is_audited(gateway, other_gateway, monkeypatch):
-    monkeypatch.setattr(group_actions, "_LOCK_TIMEOUT_MILLISECONDS", 50)
+    monkeypatch.setattr(group_closing, "LOCK_TIMEOUT_MILLISECONDS", 50)
     with run_group("payouts", completion="all_finished") as outer:
         inner = open_group("stream", parent=outer)
     with other_gateway.transaction():
         other_gateway.connection.execute("select from pgbroker.run_group where id = %s for key share", [inner.id])
-        with pytest.raises(BrokerDatabaseError):
-            cancel_group("payouts", actor="ada")
+        assert cancel_group("payouts", actor="ada").background_job_id
 
     tick(gateway)
     run_maintenance_until_idle(gateway)

@@ -23,6 +23,13 @@ def test_the_function_that_enqueue_calls_has_the_current_definition_of_inserting
     assert " ".join(expand("{{ insert_one_job }}").split()) in " ".join(source.split())
 
 
+def test_the_function_for_workflows_has_the_current_definition_of_inserting(observer):
+    [name] = re.findall(r"pgbroker\.(\w+)", statement("insert_workflow").text)
+    source = observer.value(f"select prosrc from pg_proc where proname = '{name}'")
+
+    assert " ".join(expand("{{ insert_workflow_jobs }}").split()) in " ".join(source.split())
+
+
 @pytest.mark.parametrize(
     ("call", "options"),
     [

@@ -6,7 +6,6 @@ import pytest
 from django.contrib.auth.models import Permission, User
 from django.db import connection, transaction
 
-from django_pgbroker import BrokerDatabaseError
 from django_pgbroker.domain.errors import (
     ActionRefused,
     GroupNotFound,
@@ -16,7 +15,7 @@ from django_pgbroker.domain.errors import (
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, RunGroup, RunGroupDelta
 from django_pgbroker.operations.job_types import job
-from django_pgbroker.operations.workflows import group_actions, group_members
+from django_pgbroker.operations.workflows import group_closing, group_members
 from django_pgbroker.operations.workflows.group_actions import cancel_group, redrive_group, seal_group
 from django_pgbroker.operations.workflows.run_groups import open_group
 from django_pgbroker.registry import registry
@@ -68,7 +67,7 @@ def test_cancel_seals_group_cancels_waiting_jobs_and_flags_running_jobs(group):
     assert set(Job.objects.values_list("pk", "cancel_requested_by")) == {(running.pk, "ada"), (non_member.pk, None)}
     group.refresh_from_db()
     assert group.sealed_at is not None
-    assert audited_actions() == [("run_group.cancel", 1), ("job.cancel", 5)]
+    assert audited_actions() == [("run_group.cancel", 1), ("job.cancel", 1), ("job.cancel", 4)]
 
 
 def test_cancel_and_redrive_include_nested_groups(group):
@@ -174,16 +173,14 @@ def test_seal_waits_for_transaction_that_adds_members(broker_database):
 
 
 @pytest.mark.django_db(transaction=True)
-def test_cancel_times_out_on_locked_group_and_is_still_audited(broker_database, monkeypatch):
-    monkeypatch.setattr(group_actions, "_LOCK_TIMEOUT_MILLISECONDS", 50)
+def test_cancel_leaves_a_locked_group_to_a_background_job_and_is_audited(broker_database, monkeypatch):
+    monkeypatch.setattr(group_closing, "LOCK_TIMEOUT_MILLISECONDS", 50)
     group = factories.RunGroupFactory(unsealed=True)
-    refusals = []
+    reports = []
 
     def cancel():
         try:
-            with pytest.raises(BrokerDatabaseError) as refused:
-                cancel_group(group.pk, actor="ada")
-            refusals.append(str(refused.value))
+            reports.append(cancel_group(group.pk, actor="ada"))
         finally:
             connection.close()
 
@@ -193,8 +190,8 @@ def test_cancel_times_out_on_locked_group_and_is_still_audited(broker_database, 
         cancelling.start()
         cancelling.join()
 
-    assert "run_group.cancel" in refusals[0]
-    assert AuditEntry.objects.get().after == {"sealed": [group.pk]}  # Maintenance finishes the cancel.
+    assert reports[0].background_job_id
+    assert AuditEntry.objects.get().after == {"sealed": [group.pk]}
 
 
 @pytest.mark.django_db(transaction=True)

@@ -63,7 +63,7 @@ def test_it_can_run_every_statement_of_the_reaper_and_retention(roles):
                 denied.add(name)
     assert {"create_partition", "acknowledge_jobs", "prune_logs"} <= names
     # Shared modules mention these, but only producers run them.
-    assert denied <= {"insert_job", "insert_keyed_job", "insert_tagged_job"}
+    assert denied <= {"insert_job", "insert_keyed_job", "insert_tagged_job", "insert_workflow"}
 
 
 def test_it_cannot_create_claim_or_edit_jobs_or_read_their_logs(roles):

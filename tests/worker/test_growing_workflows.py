@@ -1,0 +1,254 @@
+"""``ctx.add()`` with real workers: each step is added once, the group waits for it, and a cancellation reaches it."""
+
+from contextlib import suppress
+
+import pytest
+from django.db import connection, transaction
+from django.utils import timezone
+
+from django_pgbroker import (
+    GroupState,
+    JobState,
+    JobStopped,
+    cancel_group,
+    chord,
+    find_group,
+    group,
+    open_group,
+    redrive_group,
+    redrive_jobs,
+)
+from django_pgbroker.models import ArchivedJob, Job
+from django_pgbroker.operations.actions import job_batch
+from django_pgbroker.operations.workflows import group_closing, group_members
+from django_pgbroker.testing import run_jobs
+from tests.maintenance.waiting import wait_until
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+
+@pytest.fixture
+def read(declare):
+    @declare()
+    def read(number):
+        read.calls.append(number)
+        return number
+
+    vars(read)["calls"] = []
+    return read
+
+
+@pytest.fixture
+def collect(declare):
+    @declare()
+    def collect(ctx):
+        return ctx.results
+
+    return collect
+
+
+@pytest.mark.parametrize("atomic", [False, True])
+def test_the_group_waits_for_what_its_members_add(declare, read, collect, run_until_empty, atomic):
+    @declare(atomic=atomic)
+    def split(ctx, depth):
+        ctx.add(read.s(10 * depth), read.s(-1) | read.s(10 * depth + 1), chord([read.s(depth)], collect.s()))
+        if depth:
+            ctx.add([split.s(depth - 1) | read.s(99)])
+        return "split"
+
+    last = chord([split.s(1)], collect.s(), name="document").enqueue()
+    run_until_empty()
+
+    assert last.result() == ["split", 10, 11, [1], 99, 0, 1, [0]]
+    assert find_group("document").progress().summary == "13 of 13 completed"
+
+
+def test_a_retry_adds_only_what_is_new(declare, read, run_until_empty):
+    @declare()
+    def split(ctx):
+        numbers = [1, 2, 3] if ctx.attempt == 1 else [3, 1, 2]
+        ctx.add(group(read.using(run_at=timezone.now()).s(each) for each in numbers))
+        for each in [7, 7, 7, 8][: ctx.attempt + 1]:
+            ctx.add(read.s(each))
+        ctx.add(group([], on_completed=read.s(9)), group([]))
+        assert read.calls == []
+        if ctx.attempt < 3:
+            raise ValueError("not yet")
+
+    handle = group(split.s()).enqueue()
+    run_until_empty()
+    run_jobs()
+
+    assert sorted(read.calls) == [1, 2, 3, 7, 7, 7, 8, 9]
+    assert handle.status() is GroupState.COMPLETED
+
+
+def test_a_call_that_is_rolled_back_does_not_count(declare, read, run_until_empty):
+    @declare()
+    def split(ctx):
+        with suppress(KeyError), transaction.atomic():
+            ctx.add(read.s(1), read.s(2))
+            raise KeyError
+        with transaction.atomic():
+            ctx.add(read.s(1))
+            ctx.add(read.s(1))
+        if ctx.attempt == 1:
+            raise ValueError("not yet")
+        ctx.add(read.s(1))
+
+    group(split.s()).enqueue()
+    run_until_empty()
+
+    assert read.calls == [1, 1, 1]
+
+
+def test_an_attempt_that_resumes_from_its_cursor_keeps_the_earlier_steps(declare, read, run_until_empty):
+    @declare()
+    def split(ctx):
+        for number in range(ctx.cursor or 0, 4):
+            ctx.add(read.s(number))
+            if (ctx.attempt, number) == (1, 2):
+                raise ValueError("not yet")
+            ctx.save_cursor(number + 1)
+
+    group(split.s()).enqueue()
+    run_until_empty()
+
+    assert sorted(read.calls) == [0, 1, 2, 3]
+
+
+@pytest.mark.parametrize("target", ["job", "group"])
+def test_a_dead_member_fails_the_group_and_its_redrive_adds_nothing_twice(declare, read, collect, target):
+    broken = [True]
+
+    @declare(max_attempts=1)
+    def split(ctx):
+        ctx.add(read.s(1) | read.s(2), read.s(3))
+        if broken and broken.pop():
+            raise ValueError("broken")
+
+    last = chord([split.s()], collect.s(), name="document").enqueue()
+    run_jobs(raise_errors=False)
+    assert (find_group("document").status(), read.calls) == (GroupState.FAILED, [])
+
+    if target == "job":
+        redrive_jobs([ArchivedJob.objects.get(state=JobState.DEAD).id], actor="ada")
+    else:
+        redrive_group("document", actor="ada")
+    run_jobs()
+
+    assert (last.result(), sorted(read.calls)) == ([None, 2, 3], [1, 2, 3])
+
+
+def test_an_async_member_adds(declare, read, run_until_empty):
+    @declare()
+    async def split(ctx):
+        await ctx.aadd(read.s(each) for each in (1, 2))
+
+    handle = group(split.s(), tenant="acme").enqueue()
+    run_until_empty()
+
+    assert handle.results() == [None, 1, 2]
+
+
+def test_a_job_without_a_run_group_cannot_add(declare, read):
+    @declare(max_attempts=1)
+    def split(ctx):
+        ctx.add(read.s(1))
+
+    (split.s() | read.s(2)).enqueue()
+    run_jobs(raise_errors=False)
+
+    assert ArchivedJob.objects.get(state=JobState.DEAD).error_class.endswith("InvalidOption")
+    assert read.calls == []
+
+
+def test_an_attempt_that_has_lost_its_lease_adds_nothing(declare, read):
+    stops = []
+
+    @declare(max_attempts=1)
+    def split(ctx):
+        with transaction.atomic(), connection.cursor() as cursor:
+            cursor.execute("update pgbroker.job set lease_token = lease_token + 1 where id = %s", [ctx.id])
+            try:
+                ctx.add(read.s(1))
+            except JobStopped as stop:
+                stops.append((type(stop), Job.objects.count()))
+            transaction.set_rollback(True)
+
+    group(split.s()).enqueue()
+    run_jobs()
+
+    assert stops == [(JobStopped, 1)]
+
+
+@pytest.mark.parametrize("kind", ["atomic", "transaction", "committed"])
+def test_a_cancel_succeeds_while_a_member_adds(declare, read, start, gate, kind):
+    def add(ctx):
+        ctx.add(read.s(1) | read.s(2), read.s(3))
+        if kind != "committed":
+            gate.wait()
+
+    @declare(atomic=kind == "atomic")
+    def split(ctx):
+        with transaction.atomic():
+            add(ctx)
+        gate.wait()
+
+    handle = group(split.s(), name="document").enqueue()
+    start()
+    gate.wait_until_arrived()
+
+    report = cancel_group("document", actor="ada")
+    gate.open()
+    wait_until(lambda: not Job.objects.filter(state=JobState.RUNNING).exists(), "the member has finished")
+    run_jobs()
+
+    assert (report.requested, report.background_job_id, read.calls) == (1, None, [])
+    assert handle.status() is GroupState.CANCELLED
+    assert handle.progress().is_finished
+
+
+def test_a_cancel_reaches_what_a_member_adds_after_it_was_listed(declare, read, monkeypatch):
+    @declare()
+    def split(ctx):
+        ctx.add(group(read.using(delay=60).s(1), completion="all_finished"), read.using(delay=60).s(2))
+
+    def list_then_run(*args):
+        found = find_members(*args)
+        run_jobs()
+        return found
+
+    handle = group(split.s(), name="document").enqueue()
+    find_members = group_members.find_live_members
+    monkeypatch.setattr(group_members, "find_live_members", list_then_run)
+
+    assert cancel_group("document", actor="ada").changed == 2
+    assert (Job.objects.count(), handle.progress().cancelled) == (0, 2)
+    assert handle.status() is GroupState.CANCELLED
+
+
+@pytest.mark.parametrize("holds", ["the open group", "a waiting member"])
+def test_a_cancel_succeeds_while_an_atomic_member_holds_locks(declare, read, start, gate, monkeypatch, holds):  # noqa: PLR0917
+    monkeypatch.setattr(group_closing, "LOCK_TIMEOUT_MILLISECONDS", 200)
+    monkeypatch.setattr(job_batch, "_LOCK_TIMEOUT_MILLISECONDS", 200)
+
+    @declare(atomic=True)
+    def split():
+        options = {"group": handle} if holds == "the open group" else {"depends_on": waiting}
+        read.using(**options).enqueue(1)
+        gate.wait()
+
+    handle = open_group("document")
+    waiting = handle.add(read.using(delay=3_600).s(2))
+    handle.add(split.s())
+    start()
+    gate.wait_until_arrived()
+
+    assert cancel_group("document", actor="ada").background_job_id
+    gate.open()
+    wait_until(lambda: not Job.objects.exists(), "all jobs have finished")
+    run_jobs()
+
+    assert (read.calls, waiting.status()) == ([], JobState.CANCELLED)
+    assert handle.status() is GroupState.CANCELLED
