@@ -18,6 +18,7 @@ class Migration(migrations.Migration):
             state_operations=[
                 migrations.AddField("limitjobtype", "has_cost", models.BooleanField(db_default=False)),
                 migrations.AddField("limitjobtype", "pauses_on_retry_after", models.BooleanField(db_default=False)),
+                migrations.AddField("limitkey", "mean_cost", models.FloatField(blank=True, null=True)),
                 migrations.AddField("limitkey", "paused_until", models.DateTimeField(blank=True, null=True)),
                 migrations.AddField("limitkey", "turns", models.JSONField(blank=True, null=True)),
                 migrations.AddField("limitkey", "last_tenant_id", models.BigIntegerField(blank=True, null=True)),

@@ -103,6 +103,7 @@ class LimitKey(models.Model):
     used_at = UTCDateTimeField(db_default=Clock())
     wake_at = UTCDateTimeField(null=True, blank=True)
     wake_queue_id = models.BigIntegerField(null=True, blank=True)
+    mean_cost = models.FloatField(null=True, blank=True)
     paused_until = UTCDateTimeField(null=True, blank=True)
     turns = models.JSONField(null=True, blank=True)
     last_tenant_id = models.BigIntegerField(null=True, blank=True)

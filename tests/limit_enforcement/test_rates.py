@@ -101,6 +101,17 @@ def test_a_job_that_costs_more_than_the_burst_runs_and_later_jobs_pay_for_it(dec
     assert worker.claim() == [second.id]
 
 
+def test_a_large_budget_wakes_no_more_jobs_than_it_can_pay_for(declare, connect, at):
+    job = declare(rate_limit=RateLimit(25_000, per=1, cost="{count}"))(call)
+    worker = connect()
+    job.enqueue_many([{"count": 600}] * 50)
+    worker.claim()
+
+    at(1)
+
+    assert (len(worker.poll()), worker.status.parked) == (1, 0)
+
+
 @pytest.mark.parametrize("count", [0, -5, 0.5, 1e-300, 1e300, "many", None, [1]])
 def test_unusual_cost_values_do_not_break_the_claim(declare, connect, at, count):
     job = declare(rate_limit=RateLimit(1, per=86_400, cost="{count}"))(call)

@@ -72,7 +72,8 @@ def test_rows_read_are_bounded_by_the_batch(environment, claim, mode):
     }  # fmt: skip
     cycle = [
         "claim_only_job", "lock_freed_keys", "claim_successors",
-        "wake_parked_jobs", "find_skipped_jobs", claim, "lock_job_keys", "admit_jobs",
+        "line_up_tenants", "wake_parked_jobs", "find_skipped_jobs", claim, "lock_job_keys", "check_turns", "admit_jobs",
+        "save_turns", "line_up_tenants",
         "claim_followers", "wake_parked_jobs", "read_poll_status", "find_awaited_keys", "wake_misplaced_jobs",
         "prune_limit_keys", "record_timeouts", "list_unused_tokens", "lock_freed_keys", "return_tokens",
     ]  # fmt: skip

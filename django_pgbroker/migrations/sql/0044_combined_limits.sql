@@ -8,6 +8,8 @@ alter table pgbroker.limit_job_type
     add column pauses_on_retry_after boolean not null default false;
 
 alter table pgbroker.limit_key
+    -- The mean cost of the jobs of the last admission. Unlike next_cost, it can exceed the burst.
+    add column mean_cost float8,
     -- The end of a Retry-After.
     add column paused_until timestamptz,
     -- How much each tenant has used ahead of the others, and which was served last.

@@ -1,6 +1,11 @@
 -- Shared fragments for the keys of limits and sequences.
 
 
+-- fragment: assumed_cost
+-- A guess at the cost of each job that is parked on the row "limit_key".
+greatest(mean_cost, next_cost, 0.001)
+
+
 -- fragment: find_key
 -- The FROM clause that finds the row of limit_key with the ID $1.
 -- A long transaction keeps every old version of the row. The newest is normally the last in the index, so this reads
@@ -71,6 +76,11 @@ cross join lateral (
 ) as needed
 
 
+-- fragment: jobs_with_room
+-- How many parked jobs to wake for a row of key_usage. The last of them only needs next_cost, and can leave a debt.
+case when room < next_cost then 0 else least(1 + floor((room - next_cost) / assumed_cost), 1000)::bigint end
+
+
 -- fragment: key_id
 -- The ID of a row of limit_key, which is a positive hash. It is null if the key is null.
 -- $1: the limit's ID, or 0 for a sequence, $2: the tenant's ID, or 0 if tenants share the key, $3: the key
@@ -88,7 +98,7 @@ hashtextextended(($1)::text || ':' || ($2)::text || ':' || ($3), 0) & 9223372036
 select
     limit_key.id, coalesce(job_limit.kind, 0) as kind, job_limit.scope, job_limit.target_id, running.job_ids,
     bucket.rate, coalesce(job_limit.burst, 1) as burst, case when limit_id < 0 then 1 else next_cost end as next_cost,
-    wake_at, wake_queue_id,
+    {{ assumed_cost }} as assumed_cost, wake_at, wake_queue_id,
     least(case
         when limit_id is null then 1 - cardinality(running.job_ids)
         when job_limit.kind = {{ limit.concurrency }} then job_limit.maximum - cardinality(running.job_ids)
@@ -103,7 +113,7 @@ select
         else 1 + bucket.rate * date_part('epoch', pgbroker.clock() - paused_until)
     end) as room,
     limit_id is null as is_sequence, (limit_id < 0) is true as is_chunk,
-    case when paused_until > pgbroker.clock() then paused_until end as paused_until, turns, last_tenant_id,
+    case when paused_until > pgbroker.clock() then paused_until end as paused_until,
     case when oldest.id is not null then {{ sequence_head(limit_key.id, oldest.id) }} end as head_id,
     used_at, row_version, parked_from, oldest.id as oldest_id
 from unnest($1) as wanted_key (id)
@@ -239,3 +249,12 @@ array(select job.id from pgbroker.job where job.id = any (limit_key.job_ids) and
 -- The jobs of the sequence $1, from the ID $2. With "=", the planner could walk the primary key instead.
 from pgbroker.job as member
 where (member.sequence_id, member.id) >= ($1, $2) and member.sequence_id <= $1
+
+
+-- fragment: tenant_weight
+-- The weight of the tenant with the ID $1.
+coalesce(
+    (select maximum from pgbroker.job_limit where scope = {{ scope.tenant }} and target_id = $1 and kind = {{ limit.weight }}),
+    (select maximum from pgbroker.job_limit where scope = {{ scope.tenant }} and target_id = 0 and kind = {{ limit.weight }}),
+    {{ default_weight }}
+)::float8

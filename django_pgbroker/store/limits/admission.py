@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 import psycopg
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.records import PollStatus
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import Gateway
@@ -35,12 +36,22 @@ def send_admit_jobs(
     gather: Callable[[], psycopg.Cursor[Any]] | None = None,
 ) -> Admission:
     """Lease or park the jobs that the previous claim of this transaction handed over. This never waits for a lock."""
-    return Admission(
-        gateway.send("lock_job_keys"),
-        gather() if gather else None,
-        gateway.send("admit_jobs", {"worker_id": worker_id, "lease_seconds": lease_seconds}),
-        gateway.send("wake_parked_jobs", {"is_bounded": is_bounded}),
-    )
+    busy_keys, gathered = gateway.send("lock_job_keys"), gather() if gather else None
+    _send_for_turns(gateway, "check_turns")
+    claims = gateway.send("admit_jobs", {"worker_id": worker_id, "lease_seconds": lease_seconds})
+    _send_for_turns(gateway, "save_turns")
+    return Admission(busy_keys, gathered, claims, _send_wake(gateway, is_bounded))
+
+
+def _send_wake(gateway: Gateway, is_bounded: bool) -> psycopg.Cursor[Any]:
+    _send_for_turns(gateway, "line_up_tenants")
+    return gateway.send("wake_parked_jobs", {"is_bounded": is_bounded})
+
+
+def _send_for_turns(gateway: Gateway, name: str) -> None:
+    """Any fair queue counts, because it may share a limit with the one that is polled."""
+    if any(queue.fair for queue in (get_settings().queues or {}).values()):
+        gateway.send(name)
 
 
 def send_wake_parked_jobs(
@@ -57,7 +68,7 @@ def send_wake_parked_jobs(
     a lower bound.
     """
     send_lock_freed_keys(gateway, key_ids, queue_ids, is_bounded=is_bounded, returns_tokens=returns_tokens)
-    return gateway.send("wake_parked_jobs", {"is_bounded": is_bounded})
+    return _send_wake(gateway, is_bounded)
 
 
 def send_lock_freed_keys(

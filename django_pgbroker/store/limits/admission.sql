@@ -55,7 +55,11 @@ from (
         set_config('pgbroker.needed_by', coalesce(array_agg(job_id), '{}')::text, true),
         set_config('pgbroker.needed_keys', coalesce(array_agg(key_id), '{}')::text, true),
         set_config('pgbroker.needed_costs', coalesce(array_agg(cost), '{}')::text, true),
-        set_config('pgbroker.held_keys', array(select id from locked union all select id from created)::text, true)
+        set_config('pgbroker.held_keys', array(select id from locked union all select id from created)::text, true),
+        -- Optional statements fill these. A transaction can have several admissions.
+        set_config('pgbroker.chunk', '', true),
+        set_config('pgbroker.out_of_turn', '', true),
+        set_config('pgbroker.lines', '', true)
     from (select job_id, key_id, cost from needed order by position offset 0) as ordered
 ) as handed_over;
 
@@ -72,15 +76,13 @@ from (
 -- The keys that are passed on to wake_parked_jobs need a timer, or have room that a job could not use.
 -- The jobs of a chunk from gather_chunk are leased with its first job, which stands for them on its keys.
 with held as materialized (
-    select usage.*, first.turn as first_turn, first.claim_order as first_parked_order, first.id as first_parked_id
+    select usage.*, first.claim_order as first_parked_order, first.id as first_parked_id
     from (
-        select *, {{ waiting_tenants(found) }} as waiting_tenants
-        from ({{ key_usage({{ passed('pgbroker.held_keys', bigint[]) }}, true) }}) as found
-        offset 0
+        {{ key_usage({{ passed('pgbroker.held_keys', bigint[]) }}, true) }}
     ) as usage
     left join lateral (
-        select * from ({{ parked_in_turn(usage, 1) }} limit 1) as parked
-        where usage.parked_from < 'infinity' and (usage.kind = {{ limit.rate }} or usage.waiting_tenants <> '{}')
+        select * from ({{ parked_jobs(usage.id, usage.parked_from) }} limit 1) as parked
+        where usage.kind = {{ limit.rate }}
         offset 0
     ) as first on true
 ),
@@ -91,24 +93,20 @@ wanted as materialized (
     select
         needed.*, kind, scope, room, job_ids, next_cost, row_version, parked_from, oldest_id, is_chunk, paused_until,
         held.id is not null as is_held, least(cost, burst) as price,
-        case when kind > 0 and scope <> {{ scope.queue }} then
-            (select coalesce(fair_tenant_id, 0) from pgbroker.job where job.id = job_id)
-        end as tenant_id,
         case
             when is_sequence then job_id > head_id
-            -- Otherwise new, cheap jobs could take every token from an expensive one, or from another tenant.
-            when first_parked_id is not null then (
-                select ({{ turn(held, coalesce(fair_tenant_id, 0), 0) }}, claim_order, job.id) > (first_turn, first_parked_order, first_parked_id)
-                from pgbroker.job
-                where job.id = job_id
-            )
+            when is_behind_tenant is not null then is_behind_tenant
+            -- Otherwise new, cheap jobs could take every token from an expensive one.
+            when first_parked_id is not null then
+                ((select claim_order from pgbroker.job where job.id = job_id), job_id) > (first_parked_order, first_parked_id)
             else false
         end as is_out_of_turn
     from unnest(
         {{ passed('pgbroker.needed_by', bigint[]) }},
         {{ passed('pgbroker.needed_keys', bigint[]) }},
-        {{ passed('pgbroker.needed_costs', float8[]) }}
-    ) with ordinality as needed (job_id, key_id, cost, position)
+        {{ passed('pgbroker.needed_costs', float8[]) }},
+        {{ passed('pgbroker.out_of_turn', boolean[]) }}
+    ) with ordinality as needed (job_id, key_id, cost, is_behind_tenant, position)
     -- A full join can't become a nested loop, whatever the estimates.
     full join held on held.id = key_id
 ),
@@ -159,42 +157,10 @@ parked as (
     where id = any ((select ids from parking)::bigint[])
     returning id, job_type_id, parked_on, claim_order
 ),
-served as materialized (
-    select key_id, jsonb_object_agg(tenant_id, used) as used
-    from (
-        select key_id, tenant_id, sum(cost) / {{ tenant_weight(tenant_id) }} as used
-        from decided
-        where is_admitted and tenant_id is not null
-        group by key_id, tenant_id
-    ) as by_tenant
-    group by key_id
-),
--- The clock of the turns moves to the lowest start among the served tenants.
-turned as materialized (
-    select jsonb_object_agg(held.id, next) as by_key
-    from (select * from served where used - '0' <> '{}' or key_id in (select id from held where turns is not null)) as served
-    full join held on held.id = key_id
-    cross join lateral (
-        select
-            jsonb_object_agg(tenant_id, ahead) filter (where ahead > 0) as turns,
-            coalesce(waiting_tenants[max(array_position(waiting_tenants, tenant_id)) filter (where is_served)], last_tenant_id) as last
-        from (
-            select tenant_id, is_served, start + coalesce((used ->> tenant_id::text)::float8, 0) - min(start) filter (where is_served) over () as ahead
-            from (
-                select tenant_id, used ? tenant_id::text as is_served, coalesce((turns ->> tenant_id::text)::float8, 0) as start
-                from (select unnest(waiting_tenants || 0::bigint) union select jsonb_object_keys(used)::bigint) as tenants (tenant_id)
-            ) as starts
-        ) as moved
-        where used is not null
-    ) as next
-    where key_id is not null
-),
 saved as (
     update pgbroker.limit_key
-    set job_ids = changed.job_ids, tokens = changed.tokens, next_cost = changed.next_cost,
+    set job_ids = changed.job_ids, tokens = changed.tokens, next_cost = changed.next_cost, mean_cost = changed.mean_cost,
         used_at = pgbroker.clock(),
-        turns = nullif(coalesce((select by_key from turned) -> key_id::text -> 'turns', turns), 'null'),
-        last_tenant_id = coalesce(((select by_key from turned) -> key_id::text ->> 'last')::bigint, last_tenant_id),
         parked_from = least(
             case when changed.parked_from < 'infinity' then (
                 select claim_order
@@ -216,9 +182,10 @@ saved as (
             key_id, row_version, parked_from, oldest_id,
             job_ids || array_agg(job_id) filter (where is_admitted and kind <> {{ limit.rate }}) as job_ids,
             case when kind = {{ limit.rate }} then room_left end as tokens,
+            case when is_chunk then 1 else avg(cost) end as mean_cost,
             coalesce((min(array[position, price]) filter (where not is_admitted and not is_out_of_turn))[2], next_cost) as next_cost
         from decided
-        group by key_id, row_version, parked_from, oldest_id, kind, job_ids, room_left, next_cost
+        group by key_id, row_version, parked_from, oldest_id, kind, is_chunk, job_ids, room_left, next_cost
     ) as changed
     where limit_key.ctid = changed.row_version
 ),
@@ -299,15 +266,14 @@ select set_config(
 --          reason to poll is that they are next in their sequences
 -- moves:   parked -> pending
 -- locks:   job rows, skipping locked rows; the transaction holds the keys
--- index:   limit_key_pkey, job_parked, job_parked_fair
+-- index:   limit_key_pkey, job_parked
+-- If line_up_tenants has given a key a line, its jobs are woken in that order.
 -- A woken job holds nothing. If another job takes the room first, it is parked again and keeps its place.
 -- Usage is read only for keys that may have parked jobs, have a timer, or are empty, as the key of a queue's limit is.
 -- Changing a timer adds a primary key entry, which checks every old version of the row. So with is_bounded, a key with 50
 -- or more tokens per second keeps a due timer for a second, and workers poll at a fixed interval meanwhile.
 with held as materialized (
-    select
-        *, least(floor(greatest(room, 0) / greatest(next_cost, 0.001)), 1000)::bigint as jobs,
-        {{ waiting_tenants(usage) }} as waiting_tenants
+    select *, {{ jobs_with_room }} as jobs, {{ passed('pgbroker.lines', jsonb) }} -> id::text as line
     from (
         {{ key_usage(
             {{ passed('pgbroker.held_keys', bigint[]) }},
@@ -315,33 +281,24 @@ with held as materialized (
         ) }}
     ) as usage
 ),
-lined_up as materialized (
-    select held.*, line.ids, line.queue_ids
-    from held
-    left join lateral (
-        select array_agg(id) as ids, array_agg(queue_id) as queue_ids
-        from ({{ parked_in_turn(held, held.jobs + 1) }}) as parked
-        where waiting_tenants <> '{}'
-    ) as line on true
-),
 first_in_line as materialized (
     select parked.id, is_sequence
-    from lined_up as held
+    from held
     cross join lateral ({{ parked_jobs(held.id, held.parked_from) }} limit held.jobs for no key update skip locked) as parked
-    where not is_sequence and ids is null
+    where not is_sequence and line is null
     union all
     select parked.id, is_sequence
-    from lined_up as held
+    from held
     cross join lateral (
         select locked.id
-        from unnest(ids) as next (id)
+        from jsonb_array_elements(line) as next (entry)
         cross join lateral (
-            select id from (select id, parked_on from pgbroker.job where job.id = next.id offset 0 for no key update skip locked) as job
+            select id from (select id, parked_on from pgbroker.job where job.id = (entry ->> 0)::bigint offset 0 for no key update skip locked) as job
             where parked_on = held.id
         ) as locked
         limit held.jobs
     ) as parked
-    where ids is not null
+    where line is not null
     union all
     select head.id, is_sequence
     from held
@@ -356,17 +313,17 @@ woken as (
 ),
 timers as materialized (
     select
-        row_version, wake_at as old_wake_at, wake_queue_id as old_queue_id, rate >= 50 * next_cost and paused_until is null as is_frequent,
+        row_version, wake_at as old_wake_at, wake_queue_id as old_queue_id, rate >= 50 * assumed_cost and paused_until is null as is_frequent,
         case when paused_until is not null then paused_until else
-            pgbroker.clock() + make_interval(secs => least(((jobs + 1) * next_cost - room) / rate + 0.0005, 3600))
+            pgbroker.clock() + make_interval(secs => least((jobs * assumed_cost + next_cost - room) / rate + 0.0005, 3600))
         end as due_at,
         case
             when rate is null and paused_until is null then null
             when scope = {{ scope.queue }} then case when jobs = 0 then target_id end
-            when ids is not null then queue_ids[held.jobs + 1]
+            when line is not null then (line -> held.jobs::int ->> 1)::bigint
             else (select (array_agg(queue_id))[held.jobs + 1] from ({{ parked_jobs(held.id, held.parked_from) }} limit held.jobs + 1) as parked)
         end as queue_id
-    from lined_up as held
+    from held
     where case when is_chunk then wake_at <= pgbroker.clock() else rate is not null or wake_at is not null or paused_until is not null end
 ),
 saved as (

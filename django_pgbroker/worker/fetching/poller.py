@@ -234,7 +234,6 @@ class QueuePoller:
             room = min(room, max(self.throttle.count_tokens(now), 1))
         if self.gathers_chunks:
             room = 1
-            self.limits.expect_limited_jobs(now)
         promotions, admits = self._promotions, self.limits.admits(now)
         skips_check = self._can_skip_check(now) and begin != 0
         is_woken = self.schedule.is_woken

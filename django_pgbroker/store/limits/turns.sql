@@ -1,0 +1,174 @@
+-- The SQL with which admission.py lets the tenants of fair queues take turns on a limit's key. Other projects never send it.
+--
+-- This is start-time fair queueing. limit_key.turns has, by tenant ID, the cost that each tenant has used ahead of the
+-- others, divided by its weight. The tenant with the least goes next, and equal ones go in a ring that starts after
+-- last_tenant_id. The jobs of other queues keep their claim order, and count together as the tenant 0.
+-- Only the next 32 tenants of the ring are read and remembered, so more than that take turns job by job.
+
+
+-- fragment: key_turns
+-- The turns on the keys in the bigint[] $1 that tenants can share. waiting_tenants has the next tenants of the ring with jobs
+-- of a fair queue parked on the key, in order.
+select
+    shared.*,
+    case when shared.parked_from < 'infinity' then array(
+        with recursive ring (tenant_id, first_id) as (
+            select coalesce(shared.last_tenant_id, 0), null::bigint
+            union all
+            select next.id, coalesce(first_id, next.id)
+            from ring
+            cross join lateral (
+                select coalesce({{ next_parked_tenant(shared, ring.tenant_id) }}, {{ next_parked_tenant(shared, 0) }}) as id offset 0
+            ) as next
+            where next.id <> coalesce(first_id, 0)
+        )
+        select ring.tenant_id from ring where first_id is not null limit 32
+    ) else '{}' end as waiting_tenants
+from unnest($1) as wanted_key (id)
+cross join lateral (
+    select
+        id, ctid as row_version, limit_id > 0 and tenant_id is null as is_shared, parked_from, turns, last_tenant_id,
+        {{ assumed_cost }} as assumed_cost
+    {{ find_key(wanted_key.id) }}
+) as shared
+where is_shared
+offset 0
+
+
+-- fragment: needed_turns
+-- The keys that the handed-over jobs need, in order, with the job's tenant for the turns.
+select needed.*, job.*
+from unnest(
+    {{ passed('pgbroker.needed_by', bigint[]) }},
+    {{ passed('pgbroker.needed_keys', bigint[]) }},
+    {{ passed('pgbroker.needed_costs', float8[]) }}
+) with ordinality as needed (job_id, key_id, cost, position)
+cross join lateral (
+    select coalesce(fair_tenant_id, 0) as tenant_id, claim_order, state from pgbroker.job where job.id = job_id offset 0
+) as job
+
+
+-- fragment: next_parked_tenant
+-- The first tenant with an ID above $2 that has a job of a fair queue parked on the key_turns row $1, or null.
+(
+    select fair_tenant_id
+    from pgbroker.job
+    where fair_tenant_id > $2 and {{ is_parked_on($1.id, $1.parked_from) }}
+    order by fair_tenant_id, claim_order, job.id
+    limit 1
+)
+
+
+-- fragment: parked_in_turn
+-- At least the first $2 jobs that are parked on the key_turns row $1, in order.
+-- Only admission reads a job's real cost.
+select
+    id, claim_order, queue_id,
+    {{ turn($1, tenant_id, case when place > 1 then (place - 1) * $1.assumed_cost / {{ tenant_weight(tenant_id) }} else 0 end) }} as turn
+from (
+    select *, coalesce(fair_tenant_id, 0) as tenant_id, row_number() over (partition by fair_tenant_id order by claim_order, id) as place
+    from (
+        select *
+        from ({{ parked_jobs($1.id, $1.parked_from) }} limit $2) as oldest
+        where fair_tenant_id is null or fair_tenant_id = any ($1.waiting_tenants)
+        union
+        select own.*
+        from (
+            select tenant_id, ceil(($2) * weight / sum(weight) over ())::bigint as jobs
+            from (select tenant_id, {{ tenant_weight(tenant_id) }} as weight from unnest($1.waiting_tenants) as tenant_id offset 0) as weighted
+        ) as share
+        cross join lateral (
+            select id, claim_order, queue_id, fair_tenant_id
+            from pgbroker.job
+            where fair_tenant_id between share.tenant_id and share.tenant_id and {{ is_parked_on($1.id, $1.parked_from) }}
+            order by fair_tenant_id, claim_order, id
+            limit share.jobs
+        ) as own
+    ) as found
+) as numbered
+order by turn, claim_order, id
+
+
+-- fragment: turn
+-- An array that orders the tenants on the key_turns row $1. $2: a tenant's ID, $3: what it is about to use
+array[
+    coalesce(($1.turns ->> ($2)::text)::float8, 0) + $3,
+    $2 + case when $2 <= coalesce($1.last_tenant_id, 0) then 1e15::float8 else 0 end
+]
+
+
+-- name: check_turns
+-- purpose: pass on to admit_jobs which of the handed-over jobs must leave a key to a parked job, where tenants wait for it
+-- index:   limit_key_pkey, job_pkey, job_parked, job_parked_fair
+with contested as materialized (
+    select shared.*, first.turn as first_turn, first.claim_order as first_order, first.id as first_id
+    from ({{ key_turns({{ passed('pgbroker.held_keys', bigint[]) }}) }}) as shared
+    cross join lateral ({{ parked_in_turn(shared, 1) }} limit 1) as first
+    where waiting_tenants <> '{}'
+)
+select set_config('pgbroker.out_of_turn', array(
+    select case when first_id is not null then
+        ({{ turn(contested, tenant_id, 0) }}, claim_order, job_id) > (first_turn, first_order, first_id)
+    end
+    from (select * from ({{ needed_turns }}) as found where exists (select from contested)) as needed
+    -- A full join can't become a nested loop, whatever the estimates.
+    full join contested on contested.id = key_id
+    where coalesce(position, 0) > 0
+    order by position
+)::text, true) is null;
+
+
+-- name: save_turns
+-- purpose: charge the jobs that admit_jobs has leased to their tenants
+-- locks:   nothing new; the transaction holds the keys
+-- index:   limit_key_pkey, job_pkey, job_parked_fair
+-- The lowest start among the served tenants becomes the new zero. A key that no tenant waits for has no turns.
+with served as materialized (
+    select jsonb_object_agg(key_id, used) as by_key, array_agg(key_id) as key_ids
+    from (
+        select key_id, jsonb_object_agg(tenant_id, used) as used
+        from (
+            select key_id, tenant_id, sum(cost) / {{ tenant_weight(tenant_id) }} as used
+            from ({{ needed_turns }}) as needed
+            where state = {{ job.running }}
+            group by key_id, tenant_id
+        ) as by_tenant
+        group by key_id
+    ) as by_key
+),
+turned as materialized (
+    select row_version, next.*
+    from ({{ key_turns((select key_ids from served)) }}) as shared
+    cross join lateral (select (select by_key from served) -> shared.id::text as used offset 0) as own
+    cross join lateral (
+        select
+            jsonb_object_agg(tenant_id, ahead) filter (where ahead > 0 and waiting_tenants <> '{}') as turns,
+            waiting_tenants[max(array_position(waiting_tenants, tenant_id)) filter (where is_served)] as last_tenant_id
+        from (
+            select tenant_id, is_served, start + coalesce(cost, 0) - min(start) filter (where is_served) over () as ahead
+            from (
+                select
+                    tenant_id, used ? tenant_id::text as is_served, (used ->> tenant_id::text)::float8 as cost,
+                    coalesce((shared.turns ->> tenant_id::text)::float8, 0) as start
+                from (select unnest(waiting_tenants || 0::bigint) union select jsonb_object_keys(used)::bigint) as tenants (tenant_id)
+            ) as starts
+        ) as moved
+    ) as next
+    where waiting_tenants <> '{}' or shared.turns is not null
+)
+update pgbroker.limit_key
+set turns = turned.turns, last_tenant_id = coalesce(turned.last_tenant_id, limit_key.last_tenant_id)
+from turned
+where limit_key.ctid = row_version;
+
+
+-- name: line_up_tenants
+-- purpose: pass on to wake_parked_jobs the IDs and queues of the next jobs of each held key that tenants wait for
+-- index:   limit_key_pkey, job_parked, job_parked_fair
+select set_config('pgbroker.lines', coalesce(jsonb_object_agg(shared.id, line.jobs), '{}')::text, true) is null
+from ({{ key_turns({{ passed('pgbroker.held_keys', bigint[]) }}) }}) as shared
+cross join lateral (select {{ jobs_with_room }} + 1 as jobs from ({{ key_usage(array[shared.id], true) }}) as usage offset 0) as wanted
+cross join lateral (
+    select jsonb_agg(jsonb_build_array(id, queue_id)) as jobs from ({{ parked_in_turn(shared, wanted.jobs) }}) as parked
+) as line
+where waiting_tenants <> '{}' and line.jobs is not null;
