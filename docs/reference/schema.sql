@@ -554,6 +554,7 @@ CREATE TABLE pgbroker.limit_key (
     first_job_id bigint,
     open_transaction_ids bigint[],
     next_transaction_id bigint,
+    mean_cost double precision,
     paused_until timestamp with time zone,
     turns jsonb,
     last_tenant_id bigint,
