@@ -63,6 +63,8 @@ def values(bounds: str) -> tuple[list[Any], list[Any]]:
 
 
 def declare(**options: Any) -> JobType:
+    if "chunk_wait" in options:
+        options["chunk"] = 2
     if "chunk" in options:
         options["arguments"] = dict
     handler = (lambda jobs: None) if "chunk" in options else (lambda: None)

@@ -125,7 +125,7 @@ judged as materialized (
         *,
         trips or (pause > 0 and state <> {{ breaker.open }}) as opens,
         pgbroker.clock() + make_interval(secs => greatest(pause, case when trips then open_seconds end)) as opens_until,
-        case when trips then concat(
+        case when trips or pause = 0 then concat(
             before_failures + now_failures, ' of ',
             before_failures + now_failures + before_successes + now_successes, ' calls failed within ',
             window_seconds, ' s'

@@ -68,7 +68,7 @@ from (
 -- purpose: lease the handed-over jobs that fit on all their keys, and park those that wait for a full key
 -- params:  lease_seconds float8, worker_id bigint
 -- returns: one ClaimedJob per row, unordered
--- moves:   pending -> running | parked, parked -> running
+-- moves:   parked -> pending, pending -> running | parked
 -- locks:   nothing new; the claim holds the jobs, and lock_job_keys the keys
 -- index:   job_pkey, limit_key_pkey
 -- A job is parked only on a key that this transaction has locked, so the next transaction to free the key will see it.
