@@ -432,7 +432,7 @@ class CallerGateway:
     def _open_cursor(self, name: str) -> AbstractContextManager[CursorWrapper]:
         """Return a cursor that reads times in UTC, whatever ``USE_TZ`` and the connection's time zone are."""
         # A reused cursor keeps its last parameters and rows, so only small and frequent statements get one.
-        if name in SINGLE_INSERTS and name != "insert_workflow":
+        if name in SINGLE_INSERTS:
             return ReusedCursor(self.connection)
         cursor = self.connection.cursor()
         if self.connection.timezone is not UTC:

@@ -42,6 +42,8 @@ _MAY_BE_DEFERRED = frozenset({TargetKind.MEMBER, TargetKind.KEY, TargetKind.GROU
 
 _MAX_REFERENCE_KEYS = 3
 
+_POLICIES = {policy.label: policy for policy in OnFailure}
+
 #: The forms of a dict reference, for error messages.
 _REFERENCES = (
     '{"kind": "job", "id": 7}, {"kind": "job", "key": "k"}, {"kind": "job", "group": "g", "name": "n"}, '
@@ -274,9 +276,8 @@ def read_failure_policy(given: object) -> OnFailure:
     """Validate an ``on_failure`` option, or raise ``InvalidOption``."""
     if isinstance(given, OnFailure):
         return given
-    for policy in OnFailure:
-        if given == policy.label:
-            return policy
+    if isinstance(given, str) and given in _POLICIES:
+        return _POLICIES[given]
     choices = ", ".join(repr(policy.label) for policy in OnFailure)
     raise InvalidOption(f"on_failure must be one of {choices}, got {show_value(given)}.")
 

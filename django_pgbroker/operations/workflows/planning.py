@@ -1,6 +1,7 @@
 """Turn chains, groups and chords into a flat plan, and store it. Nothing here recurses."""
 
 from collections.abc import Generator, Iterator
+from contextlib import nullcontext
 from dataclasses import replace
 from secrets import token_hex
 from typing import Any, NamedTuple
@@ -20,6 +21,7 @@ from django_pgbroker.operations.signatures import Signature
 from django_pgbroker.operations.workflows.canvas import Chain, Group, Step
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.operations.workflows.run_groups import check_same_database, read_group
+from django_pgbroker.signals import job_enqueued
 from django_pgbroker.tenancy import choose_tenant
 
 type Edges = tuple[PlanEdge, ...]
@@ -96,7 +98,8 @@ class Planner:
 
     def store(self) -> None:
         """Store all nodes or none, and set their IDs."""
-        with committing_with_receivers(open_caller_gateway(self.plan.using)):
+        has_receivers = bool(job_enqueued.receivers)
+        with committing_with_receivers(open_caller_gateway(self.plan.using)) if has_receivers else nullcontext():
             run_pipeline(self._jobs, is_project_call=True, plan=self.plan)
 
     def _visit(self, step: Step, place: _Place) -> _Visit:

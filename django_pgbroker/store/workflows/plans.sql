@@ -8,10 +8,8 @@
 -- returns: the IDs of the groups, then those of the jobs; null, and nothing is inserted, when a name does not exist
 -- moves:   -> pending | scheduled | blocked
 -- locks:   only the new rows; waits for a transaction that is inserting the same group name
-select pgbroker.insert_workflow_v1(
-    %(tenant)s::text, %(groups)s::json, %(specs)s::json, %(spec_numbers)s::int[], %(group_refs)s::bigint[],
-    %(offsets)s::int[], %(arguments)s::jsonb, %(headers)s::jsonb, %(edges)s::json, %(deltas)s::json
-);
+-- The function's signature gives the parameters their types, which is cheaper than ten casts.
+select pgbroker.insert_workflow_v1(%(tenant)s, %(groups)s, %(specs)s, %(spec_numbers)s, %(group_refs)s, %(offsets)s, %(arguments)s, %(headers)s, %(edges)s, %(deltas)s);
 
 
 -- name: lock_member
