@@ -28,6 +28,7 @@ from django_pgbroker import JobState, job
 from django_pgbroker.models import ArchivedJob, Job
 from django_pgbroker.registry import registry
 from django_pgbroker.testing import run_jobs
+from tests.maintenance.waiting import wait_until
 
 DOCS = Path(__file__).parents[1] / "docs"
 GUIDES = sorted(
@@ -56,12 +57,13 @@ def read_blocks(page, language):
 
 
 @pytest.fixture
-def run_page(broker_database, settings, tmp_path):
+def run_page(broker_database, settings, tmp_path, monkeypatch):
     """Return a function that runs a page's code with the names that the manual doesn't define."""
     settings.PGBROKER = {
         "ENCRYPTION_KEYS": [Fernet.generate_key().decode()],
         "OUTBOX": {"orders": {"url": "dummy://"}},
     }
+    monkeypatch.setitem(sys.modules, "library.models", mock.MagicMock())
     before = set(registry.names())
     user = User.objects.create_superuser("manual")
     names = {
@@ -101,6 +103,26 @@ def test_examples_run_and_their_jobs_complete(run_page, settings, page):
     completed = ArchivedJob.objects.filter(state=JobState.COMPLETED)
     assert set(completed.values_list("job_type__name", flat=True)) == COMPLETED[page]
     assert not Job.objects.exclude(state=JobState.SCHEDULED).exists()
+
+
+def test_the_pipeline_publishes_after_the_approval(run_page, settings, monkeypatch, mailoutbox):
+    """``tests/document_pipeline`` runs it at size, with workers and failures."""
+    settings.MODEL_URL = "model"
+    post = mock.Mock(side_effect=lambda url, json, timeout: mock.Mock(json=lambda: json))
+    monkeypatch.setattr("requests.post", post)
+    names = run_page("write/workflows.md")
+    pages = [SimpleNamespace(pk=pk, tokens=10, text=pk) for pk in (1, 2, 3)]
+    names["Page"].objects.filter.return_value.__iter__.side_effect = lambda: iter(pages)
+    published = names["Document"].objects.filter.return_value.update
+
+    names["process"](7)
+    wait_until(lambda: run_jobs() and mailoutbox, "the reviewer is asked")
+    assert [call.kwargs["json"] for call in post.call_args_list if call.args == ("model/read",)] == [1, 2, 3]
+    assert not published.called
+
+    django_pgbroker.send_signal("approved-7")
+    run_jobs()
+    published.assert_called_once_with(is_published=True)
 
 
 def test_waiting_jobs_survive_the_documented_changes(run_page):
