@@ -71,7 +71,7 @@ def test_a_statement_that_writes_a_job_state_declares_a_transition():
     for each in ALL:
         writes = re.search(
             r"insert into pgbroker\.(job|archived_job) \(|update pgbroker\.job\b[^_](?:(?!\bwhere\b).)*?\bstate = "
-            r"|delete from pgbroker\.job\s| pgbroker\.(complete_job|insert_(keyed_|tagged_)?job_v\d+)\(",
+            r"|delete from pgbroker\.job\s| pgbroker\.(complete_job|insert_((keyed_|tagged_)?job|workflow)_v\d+)\(",
             each.text,
             re.DOTALL,
         )

@@ -164,7 +164,7 @@ def test_manual_release_and_acknowledge_do_not_deadlock(gateway, other_gateway, 
                 lambda: cycle.done() or is_waiting(flow.rows, other_gateway), "the acknowledgement has reached the job"
             )
             releasing = pool.submit(release_jobs, [child], actor="ada")
-            wait_until(flow.rows.has_lock_waiter, "the release waits")
+            wait_until(lambda: releasing.done() or flow.rows.has_lock_waiter(), "the release has reached the job")
         cycle.result(60)
         releasing.result(60)
     assert (flow.state(child), flow.unmet(child)) == (JobState.PENDING, 0)

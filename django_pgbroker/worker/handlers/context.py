@@ -3,12 +3,12 @@
 import json
 import logging
 import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping, MutableMapping
+from collections.abc import Awaitable, Callable, Mapping, MutableMapping
 from contextlib import nullcontext, suppress
 from contextvars import ContextVar
 from datetime import UTC, datetime
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, SupportsFloat, cast
+from typing import Any, SupportsFloat, cast
 
 from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
@@ -31,9 +31,7 @@ from django_pgbroker.worker.handlers.log_capture import LOGGER_PREFIX, JobLogOnl
 from django_pgbroker.worker.handlers.parent_results import read_parent_results, read_signals
 from django_pgbroker.worker.handlers.steps import Step, StepStore
 
-if TYPE_CHECKING:
-    from django_pgbroker.operations.workflows import canvas
-
+# A dotted path, because workers and the public API are in the same layer.
 _make_additions = lazy_function("django_pgbroker.operations.workflows.additions.Additions")
 
 _is_formatting = ContextVar("pgbroker_is_formatting", default=False)
@@ -151,7 +149,7 @@ class JobContext:
         except SynchronousOnlyOperation as error:
             raise SynchronousOnlyOperation(f"{error} In an async handler, use `await ctx.{async_name}()`.") from error
 
-    def add(self, *steps: "canvas.Step | Iterable[canvas.Step]") -> None:
+    def add(self, *steps: Any) -> None:
         """Add jobs, chains, groups or chords to this job's run group, which then waits for them too.
 
         Each step starts when this job completes, as if it followed it in a chain. Inside `transaction.atomic()`, the
@@ -175,7 +173,7 @@ class JobContext:
         except SynchronousOnlyOperation as error:
             raise SynchronousOnlyOperation(f"{error} In an async handler, use `await ctx.aadd()`.") from error
 
-    async def aadd(self, *steps: "canvas.Step | Iterable[canvas.Step]") -> None:
+    async def aadd(self, *steps: Any) -> None:
         """Asynchronous version of `add()`."""
         await sync_to_async(self.add)(*steps)
 
