@@ -387,6 +387,29 @@ def test_the_check_for_maintenance_work_sees_every_tenant(roles, echo):
     assert not is_idle()
 
 
+def test_a_worker_gathers_chunks_and_pauses_their_limit(roles, declare, run_until_empty, settings):
+    settings.PGBROKER = {**settings.PGBROKER, "QUEUES": {"default": {"fair": True}}}
+    limit, calls = broker.Concurrency(1, pause_on_retry_after=True), []
+
+    @declare(chunk=3, chunk_wait=3600, arguments=dict, concurrency=limit, retry=broker.Constant(0))
+    def embed(jobs):
+        calls.append(len(jobs))
+        if len(calls) == 1:
+            error = ConnectionError()
+            error.retry_after = 0.1
+            raise error
+
+    for name in ("acme", "bolt"):
+        with roles.login("producer"), tenant(name):
+            embed.enqueue_many([{}] * 3)
+
+    with roles.login("worker"):
+        assert run_until_empty() == 0
+
+    assert calls == [3, 3, 3]
+    assert run_sql("select count(paused_until) from pgbroker.limit_key") == [(1,)]
+
+
 def test_a_worker_follows_a_rename_and_an_upcaster(roles, declare, run_until_empty):
     old = declare("tests.old", concurrency=broker.Concurrency(1, key="{account}"), schedule=broker.every(3600))
     with tenant("acme"):
