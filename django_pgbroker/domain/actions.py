@@ -45,6 +45,11 @@ _KEEP_ATTEMPTS = Parameter(
     "keep_attempts", Kind.FLAG, _("Allow only one more attempt"),
     _("Keep the attempt count and allow one more attempt. By default, each job gets all its attempts again."),
 )
+_FORCE = Parameter(
+    "force", Kind.FLAG, _("Force"),
+    _("Continue even if the failure was handled, by a run group's on_failed or by a later step of the job. Failed "
+      "steps run again. Check first that the work wasn't undone, for example by a refund."),
+)
 
 CANCEL_JOB = Action(
     "job.cancel", _("Cancel"), _("cancelled"), "cancel_job", Role.OPERATOR,
@@ -158,7 +163,7 @@ ENQUEUE_JOB = Action(
 REDRIVE_JOB = Action(
     "job.redrive", _("Redrive"), _("redriven"), "redrive_job", Role.ADMIN,
     function=f"{_OPERATIONS}.actions.jobs.redrive_jobs", states=_FAILED,
-    parameters=(_KEEP_ATTEMPTS, Parameter(
+    parameters=(_KEEP_ATTEMPTS, _FORCE, Parameter(
         "per_second", Kind.NUMBER, _("Maximum jobs per second"),
         _("Limit the rate, which can be a fraction. A rate-limited redrive runs as a background job."),
         minimum=0.01, filter_only=True,
@@ -450,7 +455,7 @@ CANCEL_GROUP = Action(
 REDRIVE_GROUP = Action(
     "run_group.redrive", _("Redrive"), _("redriven"), "redrive_run_group", Role.ADMIN,
     function=f"{_OPERATIONS}.workflows.group_actions.redrive_group", states=_FAILED, by_filter=_NONE,
-    parameters=(_KEEP_ATTEMPTS,),
+    parameters=(_KEEP_ATTEMPTS, _FORCE),
     title=_("Redrive %(target)s"), prompt=_("Are you sure you want to redrive %(target)s?"),
     consequence=_("Its dead, cancelled and expired jobs return to their queues, including those in nested groups."),
     condition=lambda group: group.failed_count + group.cancelled_count + group.expired_count > 0,

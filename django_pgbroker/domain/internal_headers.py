@@ -8,6 +8,9 @@ RETRY_HEADER = "pgbroker.retry"
 #: The numbers of the job's attempts that have timed out. The statement ``record_timeouts`` writes it.
 TIMEOUTS_HEADER = "pgbroker.timeouts"
 
+#: Marks a job that has saved a step's failure. The statement ``mark_failed_step`` writes it.
+FAILED_STEP_HEADER = "pgbroker.failed_step"
+
 #: The schedule occurrence that created the job.
 SCHEDULE_HEADER = "pgbroker.schedule"
 
@@ -42,6 +45,7 @@ SCOPE_HEADER = "pgbroker.tenants"
 
 INTERNAL_HEADERS = frozenset(
     {
+        FAILED_STEP_HEADER,
         FORWARD_HEADER,
         RETRY_HEADER,
         SCHEDULE_HEADER,

@@ -49,13 +49,20 @@ class _Link:
 
 
 class _Steps(StepStore):
-    def __init__(self, job: Job, link: JobLink) -> None:
-        super().__init__(job.id, 0, link, job.new.using, get_settings().result_limit_bytes)
+    def __init__(self, job: Job, link: JobLink, *, is_atomic: bool) -> None:
+        super().__init__(job.id, 0, link, job.new.using, get_settings().result_limit_bytes, is_atomic=is_atomic)
         self._saved = job.steps
         self._load({**job.steps})
 
     def _write(self, name: str, saved: SavedValue) -> None:
         transaction.on_commit(partial(self._saved.__setitem__, name, saved), using=self._database)
+
+    def _write_failure(self, name: str, saved: SavedValue) -> bool:
+        self._saved[name] = saved
+        return True
+
+    def _can_store(self, saved: SavedValue) -> bool:
+        return True
 
 
 class _Context(JobContext):
@@ -109,7 +116,7 @@ class InlineExecutor(Executor):
         job = self._jobs[claim.id]
         context = _Context(
             claim, job_type.name, job.new.spec.queue, claim.tenant_name, link=self._link,
-            make_step_store=lambda _: _Steps(job, self._link), database=job.new.using,
+            make_step_store=lambda _: _Steps(job, self._link, is_atomic=job_type.is_atomic), database=job.new.using,
         )  # fmt: skip
         context._job, context._memory, context.signals = job, self._memory, MappingProxyType({})
         return context

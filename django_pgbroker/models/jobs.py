@@ -191,7 +191,10 @@ class JobProgress(models.Model):
 
 
 class JobStep(models.Model):
-    """A completed step of a live job or a dead letter. The row with an empty name stores the job's cursor."""
+    """A completed step of a live job or a dead letter. The row with an empty name stores the job's cursor.
+
+    A name that starts with a tab stores the exception of a step whose failure the handler has handled.
+    """
 
     pk = models.CompositePrimaryKey("job_id", "name")
     job_id = models.BigIntegerField()

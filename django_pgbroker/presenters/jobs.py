@@ -41,6 +41,7 @@ from django_pgbroker.presenters.values import (
     without_repeats,
 )
 from django_pgbroker.presenters.wait_causes import explain_wait, needs_operator
+from django_pgbroker.store.progress import FAILED
 
 _SHORT_ARGUMENT = 60
 
@@ -212,7 +213,11 @@ def _steps(detail: JobDetail) -> list[Section]:
             return Styled("note", _("(too large to show)"))
         return None if step.result is None else Styled("json", json.dumps(step.result, ensure_ascii=False))
 
-    rows = [(step.name, step.finished_at, result(step)) for step in reversed(detail.steps) if step.name]
+    def name(step: Any) -> str:
+        is_failure = step.name.startswith(FAILED)
+        return str(_("%(step)s (failed)") % {"step": step.name.removeprefix(FAILED)} if is_failure else step.name)
+
+    rows = [(name(step), step.finished_at, result(step)) for step in reversed(detail.steps) if step.name]
     table = Table((_("Step"), _("Finished"), _("Result")), rows, "step,finished,result", full_width=True)
     remark = _("Showing the latest %(count)s.") % {"count": SHOWN_ROWS} if len(rows) == SHOWN_ROWS else ""
     if not all(step.is_loaded for step in detail.steps):

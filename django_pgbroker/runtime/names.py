@@ -3,7 +3,6 @@
 Declared names are created after ``migrate`` and when a worker starts. Others are created on first use.
 """
 
-import threading
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
@@ -15,13 +14,12 @@ from django_pgbroker.conf import Settings, get_settings
 from django_pgbroker.domain.job_spec import JobSpec
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.db.second_connections import NoSecondConnection, call_on_second_connection
+from django_pgbroker.runtime.db.second_connections import NoSecondConnection, call_on_second_connection, start_in_thread
 from django_pgbroker.runtime.django_internals import commit_callbacks
 from django_pgbroker.runtime.lifecycle import names_declared
 from django_pgbroker.store.errors import BrokerUnavailable, EnqueueConflict, is_lock_timeout, is_transient
 from django_pgbroker.store.gateway import CallerGateway, separate_transaction
 from django_pgbroker.store.names import Names, add_names, add_names_in_savepoint, find_lock_timeout, find_missing_names
-from django_pgbroker.tenancy import Scoped, active_scope
 
 #: The wait for a second connection. Without one, a new name blocks its other users until the transaction ends.
 _WAIT_SECONDS = 5.0
@@ -133,15 +131,8 @@ def _add(gateway: CallerGateway, names: Names) -> None:
 
 
 def _add_during_transaction(gateway: CallerGateway, names: Names) -> None:
-    scope, connecting = active_scope.get(), separate_transaction(gateway.alias, find_lock_timeout(gateway))
-
-    def start(call: Callable[[], None]) -> None:
-        def run() -> None:
-            with Scoped(scope):
-                call()
-
-        threading.Thread(target=run, name="pgbroker-new-names", daemon=True).start()
-
+    connecting = separate_transaction(gateway.alias, find_lock_timeout(gateway))
+    start = partial(start_in_thread, name="pgbroker-new-names")
     wrapper = gateway.connection
     try:
         if not (wrapper.in_atomic_block and vars(wrapper).get(_REFUSED_IN) is commit_callbacks(wrapper)):

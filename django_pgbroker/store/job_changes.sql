@@ -181,10 +181,10 @@ update pgbroker.job set priority = priority where id = %(id)s::bigint and (parke
 -- returns: tenant (name), arguments and headers as text, the other kept columns as a JSON object, tags; no row when the job
 --          or its payload does not exist
 -- index:   job_pkey, job_payload_pkey, archived_job_pkey, job_tag_job
--- The clone of a forwarded task has its own result ID. No clone has timed out.
+-- The clone of a forwarded task has its own result ID. No clone has timed out or has a failed step.
 select
     (select name from pgbroker.tenant where tenant.id = tenant_id), arguments::text,
-    (headers #- '{pgbroker.task,result_id}' #- '{pgbroker.timeouts}')::text,
+    (headers #- '{pgbroker.task,result_id}' #- '{pgbroker.timeouts}' #- '{pgbroker.failed_step}')::text,
     (to_jsonb(original) - 'arguments' - 'headers' - 'run_group_id')::text,
     array(select tag from pgbroker.job_tag where job_id = %(id)s::bigint)
 from (

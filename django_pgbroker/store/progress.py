@@ -1,6 +1,7 @@
 """Store the progress, steps and cursors of running jobs."""
 
 from collections.abc import Callable, Sequence
+from hashlib import sha256
 from operator import itemgetter
 from typing import Any, NamedTuple
 
@@ -14,12 +15,22 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway
 #: A job's cursor is stored as a step with this otherwise invalid name, so it is read, fenced and deleted like one.
 CURSOR = ""
 
+#: Starts the otherwise invalid name of a step's failure. Workers that don't know it can't mistake it for a result.
+FAILED = "\t"
+
+NAME_LIMIT = 200
+
 
 class SavedValue(NamedTuple):
     """A step's result or a cursor: its JSON text, and that of its types if it has any."""
 
     text: str
     types: str | None = None
+
+
+def name_failure(step: str) -> str:
+    """Return the name that a step's failure is stored under."""
+    return FAILED + (step if len(step) < NAME_LIMIT else sha256(step.encode()).hexdigest())
 
 
 def choose_stage_escape(gateway: Gateway, reports: Sequence[ProgressReport]) -> Callable[[str], str]:
@@ -67,6 +78,13 @@ def record_step(
     """
     params = {"id": job_id, "token": lease_token, "name": name, "result": result, "types": types}
     return bool(gateway.fetch_guarded("record_step", params))
+
+
+def record_failure(gateway: CallerGateway, job_id: int, lease_token: int, name: str, saved: SavedValue) -> bool:
+    """Like ``record_step()``, for a step's failure. Call this in a transaction."""
+    if is_saved := record_step(gateway, job_id, lease_token, name, saved.text, types=saved.types):
+        gateway.execute("mark_failed_step", {"id": job_id})
+    return is_saved
 
 
 def record_cursor(gateway: CallerGateway, job_id: int, lease_token: int, cursor: str) -> bool:

@@ -136,3 +136,13 @@ where id = (select job_id from progress)
 update pgbroker.job
 set is_tracked = true
 where id = %(id)s::bigint and state = {{ job.running }} and lease_token = %(token)s::bigint and not is_tracked;
+
+
+-- name: mark_failed_step
+-- purpose: record in a running job's headers that it has saved a step's failure, which outlasts the job's steps
+-- params:  id bigint
+-- locks:   the job's payload; record_step has locked the job and checked its token in this transaction
+-- index:   job_payload_pkey
+update pgbroker.job_payload
+set headers = coalesce(headers, '{}') || '{"pgbroker.failed_step": true}'
+where job_id = %(id)s::bigint and not coalesce(headers ? 'pgbroker.failed_step', false);

@@ -511,7 +511,10 @@ tags as (delete from pgbroker.job_tag where job_id = any (%(ids)s::bigint[])),
 names as (delete from pgbroker.job_name where job_id = any (%(ids)s::bigint[])),
 steps as (delete from pgbroker.job_step where job_id = any (%(ids)s::bigint[])),
 progress as (delete from pgbroker.job_progress where job_id = any (%(ids)s::bigint[])),
-edges as (delete from pgbroker.job_dependency where job_id = any (%(ids)s::bigint[]))
+edges as (
+    delete from pgbroker.job_dependency as edge
+    where job_id = any (%(ids)s::bigint[]) and not {{ is_triggered_on_failed(edge) }}
+)
 select pgbroker.trim_history(%(ids)s::bigint[], %(results_of)s::bigint[], %(errors_of)s::bigint[]);
 
 

@@ -7,6 +7,7 @@ from itertools import count
 from typing import Any, Self
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.failures.saved_errors import restore_error
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import ClaimedJob
@@ -14,7 +15,7 @@ from django_pgbroker.domain.schedules.occurrence_header import JobOccurrence
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.domain.workflows.parent_results import ParentResult, ParentResults
 from django_pgbroker.operations.workflows.canvas import Step, read_steps
-from django_pgbroker.store.progress import CURSOR, SavedValue
+from django_pgbroker.store.progress import CURSOR, FAILED, SavedValue, name_failure
 from django_pgbroker.worker.handlers.context import JobContext, running_job
 from django_pgbroker.worker.handlers.link import find_deadline
 from django_pgbroker.worker.handlers.progress import ProgressBuffer
@@ -54,16 +55,31 @@ class _Memory(StepStore):
 
     def __init__(self, link: RecordingLink, saved: Mapping[str, Any]) -> None:
         super().__init__(0, 0, link, "", get_settings().result_limit_bytes)
+        self._failed: dict[str, SavedValue] = {}
         for name, value in saved.items():
-            self.store(name, value)
+            if isinstance(value, BaseException):
+                self._save_failure(name_failure(name), value)
+            else:
+                self.store(name, value)
+        self._known |= self._failed
         self._load(self._known)
 
     @property
     def steps(self) -> dict[str, Any]:
-        return {name: self.recall(name) for name in self._known if name != CURSOR}
+        failed = {
+            name.removeprefix(FAILED): restore_error(self._decode(name, saved)) for name, saved in self._failed.items()
+        }
+        return failed | {name: self.recall(name) for name in self._known if name != CURSOR and name not in self._failed}
 
     def _write(self, name: str, saved: SavedValue) -> None:
         self._known[name] = saved
+
+    def _write_failure(self, name: str, saved: SavedValue) -> bool:
+        self._failed[name] = saved
+        return True
+
+    def _can_store(self, saved: SavedValue) -> bool:
+        return True
 
     def _is_in_transaction(self) -> bool:
         return False
@@ -76,7 +92,8 @@ class FakeJobContext(JobContext):
 
     Args:
         results: The results of the job's dependencies, as a list or as a dict by name.
-        steps: The results of the steps that an earlier attempt finished, by name.
+        steps: The results of the steps that an earlier attempt finished, by name. An exception stands for a failure
+            that it handled.
 
     Attributes:
         progress_reports (list): The `(done, total, stage)` of each call to `progress()`.
@@ -125,7 +142,7 @@ class FakeJobContext(JobContext):
 
     @property
     def steps(self) -> dict[str, Any]:
-        """The results of all finished steps, by name."""
+        """The results of all finished steps, and the exceptions of handled failures, by name."""
         return self._saved.steps
 
     def request_stop(self) -> None:

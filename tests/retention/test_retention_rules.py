@@ -7,8 +7,9 @@ import pytest
 import django_pgbroker as broker
 from django_pgbroker import models
 from django_pgbroker.maintenance.error_groups import ErrorAggregator
-from django_pgbroker.maintenance.retention import AuditPruner, HistoryPruner, PayloadFilePruner
+from django_pgbroker.maintenance.retention import AuditPruner, HistoryPruner, PayloadFilePruner, WorkflowPruner
 from django_pgbroker.maintenance.statistics import StatPruner
+from django_pgbroker.maintenance.workflows import GroupAggregator
 from django_pgbroker.operations.doctor.finding import CheckContext, Level
 from django_pgbroker.operations.doctor.partitions import check_retention
 from django_pgbroker.testing import run_jobs
@@ -262,3 +263,20 @@ def test_the_doctor_reports_a_misspelled_name(history, gateway):
     history.configure(rules=[{"tenant": ["default", "bnak"], "days": 365}])
     finding = check_retention(CheckContext("default", gateway))
     assert (finding.level, "bnak" in finding.summary, "default" in finding.summary) == (Level.WARNING, True, False)
+
+
+@pytest.mark.parametrize("options", [{"days": 2}, {"rules": [{"outcome": "completed", "days": 1}]}])
+def test_a_redrive_is_still_refused_after_on_failed_is_deleted(history, collect, flaky, options):
+    history.configure(**options)
+    with broker.run_group("order", on_failed=collect.s()) as order:
+        dead = flaky.using(group=order).enqueue()
+    assert history.kept_after(20) == history.kept_after(100) == {dead.id}
+    maintain(WorkflowPruner)
+    assert broker.redrive_jobs(dead.id, actor="ada").refused == 1
+
+    broker.discard_jobs(dead.id, actor="ada")
+    maintain(GroupAggregator)
+    assert history.kept_after(100) == set()
+    maintain(WorkflowPruner)
+    maintain(WorkflowPruner)
+    assert (models.RunGroup.objects.count(), models.JobDependency.objects.count()) == (0, 0)

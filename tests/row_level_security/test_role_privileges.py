@@ -17,7 +17,7 @@ from django_pgbroker.maintenance.retention import PayloadFilePruner
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.timing import WorkCheck
 from django_pgbroker.maintenance.waiting_jobs import Expirer
-from django_pgbroker.models import AuditEntry, Job
+from django_pgbroker.models import AuditEntry, Job, JobStep
 from django_pgbroker.operations.doctor.runner import run_checks
 from django_pgbroker.operations.setup.installation import has_stored_work, prepare_database
 from django_pgbroker.registry import registry
@@ -98,6 +98,29 @@ def test_a_deferred_trigger_of_an_atomic_job_sees_only_its_tenant(roles, declare
         assert run_sql("table seen") == [("acme", ["acme"])]
     finally:
         run_sql("drop table seen; drop function look")
+
+
+def test_a_saga_is_saved_refused_and_forced_for_its_tenant(roles, declare, settings, run_until_empty):
+    settings.PGBROKER = {**QUICK, "TENANCY": True}
+    refund = declare("tests.refund")(lambda: None)
+
+    @declare(max_attempts=1)
+    def ship(ctx):
+        try:
+            ctx.run_step("ship", divmod, 1, 0)
+        except ZeroDivisionError:
+            with transaction.atomic(), ctx.step("refund"):
+                raise
+
+    with roles.login("producer"), tenant("acme"), broker.run_group("order", on_failed=refund.s()) as order:
+        handle = order.enqueue(ship.name, {})
+    with roles.login("worker"):
+        run_until_empty()
+    with roles.login("operator"), tenant("acme"):
+        assert JobStep.objects.count() == 1
+        assert broker.redrive_jobs(handle.id, **ANN).refused == 1
+        assert broker.redrive_jobs(handle.id, force=True, **ANN).changed == 1
+        assert not JobStep.objects.exists()
 
 
 def test_a_producer_stores_a_chain_for_its_tenant(roles, declare, settings, run_until_empty):

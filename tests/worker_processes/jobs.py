@@ -132,6 +132,22 @@ def stepwise(ctx, steps):
     return results
 
 
+@job("scenario.saga", retry=Constant(0))
+def saga(ctx):
+    """Shipping fails in the first attempt, which is then killed in the middle of the refund."""
+    try:
+        with ctx.step("ship"):
+            if ctx.attempt == 1:
+                raise ConnectionError("the carrier is down")
+            record_effect("ship")
+    except ConnectionError:
+        record_effect("begun refund")
+        with transaction.atomic(), ctx.step("refund"):
+            if ctx.attempt == 1:
+                os.kill(os.getpid(), signal.SIGKILL)
+            record_effect("refund")
+
+
 @job("scenario.import_rows", retry=Constant(0))
 def import_rows(ctx, rows, dies_at):
     """Write each row in one transaction with the cursor. The first attempt is killed inside a transaction."""

@@ -59,6 +59,16 @@ def test_kill_during_a_step_repeats_only_that_step(start, tracker):
     assert ArchivedJob.objects.get(pk=handle.id).deaths == 1
 
 
+def test_kill_during_a_compensation_does_not_resume_the_failed_step(start, tracker):
+    handle = tracker.enqueue(jobs.saga)
+    start("--concurrency", "1", settings=SHORT_LEASE, wait=False)
+    wait_until(lambda: tracker.count("begun refund"), "it comes to the refund and dies")
+    start("--concurrency", "1")
+    wait_until(lambda: handle.status() is JobState.COMPLETED, "the other worker completes it")
+
+    assert (tracker.count("ship"), tracker.count("refund")) == (0, 1)
+
+
 def test_rows_written_with_the_cursor_are_stored_exactly_once(start, tracker):
     handle = tracker.enqueue(jobs.import_rows, rows=12, dies_at=7)
     first = start("--concurrency", "1", settings=SHORT_LEASE, wait=False)

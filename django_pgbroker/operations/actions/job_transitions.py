@@ -43,12 +43,14 @@ from django_pgbroker.store.job_locks import LockedJob
 from django_pgbroker.store.personal_data.holds import lock_holds
 from django_pgbroker.store.progress import find_steps
 from django_pgbroker.store.workflows.dependents import update_dependents
+from django_pgbroker.store.workflows.handled_failures import forget_step_failures, lock_handled_failures
 from django_pgbroker.store.workflows.redrive import (
     find_unredrivable,
     lock_open_parents,
     recount_unmet,
     repeat_dependency_updates,
 )
+from django_pgbroker.store.workflows.run_groups import aggregate_groups
 
 #: The number of edges and the chain depth up to which a redrive restores cancelled dependents immediately. A
 #: maintenance task restores the rest.
@@ -125,8 +127,14 @@ def _retry(gateway: CallerGateway, jobs: Sequence[LockedJob], _options: Options,
 
 
 def _redrive(gateway: CallerGateway, jobs: Sequence[LockedJob], options: Options, _actor: Actor) -> BatchResult:
-    """Restore the jobs and the dependents they cancelled. Skip jobs whose dependencies can never be met."""
-    keep_attempts = bool(options.get("keep_attempts"))
+    """Restore the jobs and the dependents they cancelled.
+
+    Skip jobs whose dependencies can never be met, and without ``force`` those whose failure has been handled.
+    """
+    keep_attempts, force = bool(options.get("keep_attempts")), bool(options.get("force"))
+    handled = lock_handled_failures(gateway, [job.id for job in jobs])
+    refused = {} if force else handled.refused
+    jobs = [job for job in jobs if job.id not in refused]
     keys = RedriveKeys(gateway, jobs)
     ids = [job.id for job in jobs if job.id not in keys.refused]
     unsatisfiable = find_unredrivable(ids, lock_open_parents(gateway, ids))
@@ -143,14 +151,19 @@ def _redrive(gateway: CallerGateway, jobs: Sequence[LockedJob], options: Options
         recount_unmet(gateway, blocked)
         repeat_dependency_updates(gateway, blocked)
     updated = update_dependents(gateway, _MAX_RESTORED_EDGES, _MAX_RESTORED_DEPTH, changed)
+    if changed:
+        aggregate_groups(gateway, handled.group_ids)
     after: dict[str, Any] = {"state": JobState.PENDING.label, "attempts": "kept" if keep_attempts else "reset"}
+    if force:
+        forget_step_failures(gateway, changed)
+        after["force"] = True
     if blocked:
         after["blocked"] = len(blocked)
     return BatchResult(
         changed,
         after,
         woken=frozenset(job.queue for job in redriven) | updated.woken_queues,
-        reasons=unsatisfiable | keys.refused,
+        reasons=unsatisfiable | keys.refused | refused,
     )
 
 

@@ -140,6 +140,7 @@ def redrive_jobs(
     selection: Selection,
     *,
     keep_attempts: bool = False,
+    force: bool = False,
     per_second: float | None = None,
     **kwargs: Unpack[ActionKwargs],
 ) -> ActionReport:
@@ -155,6 +156,8 @@ def redrive_jobs(
     Args:
         selection: A job ID, up to 10,000 job IDs, or a `JobFilter`. A filter without `states` selects dead letters.
         keep_attempts: Allow one more attempt instead of resetting the attempt count.
+        force: Continue work whose failure has been handled. By default, a job is refused if it would resume a run group
+            that has triggered `on_failed`, and a step whose failure was handled doesn't run again.
         per_second: The maximum number of jobs that a filter redrives per second. The action then runs in the background
             unless you pass `in_background=False`.
         **kwargs: `actor` (required), `reason`, `source`, `using` and `in_background`. See `cancel_jobs()`.
@@ -165,6 +168,8 @@ def redrive_jobs(
         ```
     """
     options: dict[str, Any] = {"keep_attempts": bool(keep_attempts)}
+    if force:
+        options["force"] = True
     if per_second is not None:
         options["per_second"] = _read_per_second(per_second)
     return change_jobs(actions.REDRIVE_JOB, selection, options, **kwargs)

@@ -97,6 +97,7 @@ def redrive_group(
     actor: ActorLike,
     reason: str | None = None,
     keep_attempts: bool = False,
+    force: bool = False,
     source: str = "code",
     using: str | None = None,
     tenant: str | None = None,
@@ -112,6 +113,7 @@ def redrive_group(
         actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
         reason: The reason to record in the audit log, up to 200 characters.
         keep_attempts: Allow one more attempt instead of resetting the attempt count.
+        force: Redrive the members even if `on_failed` has been triggered. See `redrive_jobs()`.
         source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
         using: The database alias. Defaults to the `DATABASE` setting.
         tenant: The tenant, required if several tenants have a run group with this name.
@@ -123,7 +125,7 @@ def redrive_group(
     action = actions.REDRIVE_GROUP
     run, group = _resolve_and_authorize(action, meant, actor, reason, source, using, tenant)
     with wrapping_errors(action):
-        options = {"keep_attempts": keep_attempts}
+        options = {"keep_attempts": keep_attempts} | ({"force": True} if force else {})
         report = _change(run, options, group, in_background)
         if report.changed or report.background_job_id:
             with run.gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):

@@ -3,6 +3,7 @@
 A caller that holds a connection of a full pool could otherwise wait for others that do the same.
 """
 
+import threading
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future, InvalidStateError, wait
@@ -10,6 +11,8 @@ from contextlib import AbstractContextManager, suppress
 
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
+
+from django_pgbroker.tenancy import Scoped, active_scope
 
 #: The wait for a pool. It is short, because a worker's heartbeats may be waiting for the same pool.
 WAIT_SECONDS = 2.0
@@ -21,6 +24,17 @@ _CHECK_SECONDS = 0.05
 
 class NoSecondConnection(Exception):
     """The function wasn't called, and never will be."""
+
+
+def start_in_thread(call: Callable[[], None], name: str) -> None:
+    """A ``start`` for ``call_on_second_connection()``, whose thread has the caller's active tenants."""
+    scope = active_scope.get()
+
+    def run() -> None:
+        with Scoped(scope):
+            call()
+
+    threading.Thread(target=run, name=name, daemon=True).start()
 
 
 def call_on_second_connection[C, T](

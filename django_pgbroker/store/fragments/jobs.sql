@@ -77,3 +77,10 @@ available_at = case when $1 then available_at else greatest(available_at, pgbrok
 -- fragment: unpark
 -- The assignments that make a parked job pending.
 state = {{ job.pending }}, parked_reason = null, parked_on = null
+
+
+-- fragment: is_triggered_on_failed
+-- Whether an edge is that of a run group's on_failed, and is satisfied. It then lasts as long as the group, even if
+-- its job is deleted, because it keeps the group's members from being redriven by accident.
+-- $1: the edge's table or alias
+($1.satisfied and $1.callback is not distinct from {{ callback.failed }})

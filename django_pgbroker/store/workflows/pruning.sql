@@ -49,7 +49,7 @@ id, schedule_id, scheduled_for, job_id, run_group_id, created_at, created_at < {
 -- locks:   the edges
 -- index:   job_dependency_pkey
 with seen as materialized (
-    select id, job_id, tenant_id, created_at
+    select id, job_id, tenant_id, created_at, depends_on_group_id, callback, satisfied
     from pgbroker.job_dependency
     where id > %(after)s::bigint
     order by id
@@ -62,6 +62,10 @@ pruned as (
         from seen
         where created_at < (select pgbroker.clock()) - make_interval(days => %(days)s::int)
           and not {{ is_held(seen.tenant_id) }}
+          and not (
+              {{ is_triggered_on_failed(seen) }}
+              and exists (select from pgbroker.run_group where run_group.id = seen.depends_on_group_id offset 0)
+          )
           and not exists (select from pgbroker.job where job.id = seen.job_id
             offset 0
         )
@@ -186,8 +190,9 @@ free as materialized (
         )
           and not exists (
               select
-              from pgbroker.job_dependency
+              from pgbroker.job_dependency as edge
               where depends_on_group_id = seen.id and depends_on_group_id is not null
+                and (not {{ is_triggered_on_failed(edge) }} or {{ job_exists(edge.job_id) }})
               offset 0
           )
     ))

@@ -113,7 +113,7 @@ class JobContext:
     @cached_property
     def _step_store(self) -> StepStore:
         store = self._make_step_store(self._claim)
-        store.about = JobIdentity(*self.log_fields.values())
+        store.about, store.secrets = JobIdentity(*self.log_fields.values()), self._secrets
         return store
 
     @cached_property
@@ -250,8 +250,11 @@ class JobContext:
     def step(self, name: str) -> Step:
         """Return a context manager for a step whose result is saved across retries and restarts.
 
-        A step that raises is not saved. Inside `transaction.atomic()`, the step is saved only if the transaction
-        commits. In an async handler, use `async with`.
+        A step that raises runs again in the next attempt, unless the handler goes on to another step, such as a refund
+        or a fallback. Later attempts then get the same exception without running the step.
+
+        Inside `transaction.atomic()`, the step is saved only if the transaction commits. In an async handler, use
+        `async with`.
 
         Args:
             name: 1 to 200 printable characters. Each name can be used once per attempt.

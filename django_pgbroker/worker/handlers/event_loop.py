@@ -15,6 +15,8 @@ from typing import Any
 
 from asgiref.sync import SyncToAsync, async_to_sync
 
+from django_pgbroker.worker.handlers.step_failures import run_as_handler
+
 #: How long a handler gets to end once its caller has been interrupted.
 _CANCEL_SECONDS = 5.0
 
@@ -73,7 +75,7 @@ def _call_on_loop(function: Callable[..., Awaitable[Any]], options: Mapping[str,
     with _take_loop() as loop:
         vars(SyncToAsync.threadlocal).update(main_event_loop=loop, main_event_loop_pid=os.getpid(), task_context=tasks)
         try:
-            return async_to_sync(function)(*args, **options)
+            return async_to_sync(run_as_handler)(function, *args, **options)
         finally:
             vars(SyncToAsync.threadlocal).clear()
             vars(SyncToAsync.threadlocal).update(outer)

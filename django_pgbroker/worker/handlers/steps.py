@@ -1,29 +1,48 @@
-"""Save a job's finished steps and its cursor across attempts."""
+"""Save a job's finished steps, the failures that it has handled and its cursor across attempts."""
 
 import json
-from contextlib import nullcontext
+import sys
+from collections.abc import Mapping
+from contextlib import nullcontext, suppress
+from functools import partial
 from typing import Any
 
 from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.attempt_results import REASON_LIMIT
+from django_pgbroker.domain.attempt_results import MESSAGE_LIMIT, REASON_LIMIT
+from django_pgbroker.domain.credentials import has_credentials
 from django_pgbroker.domain.errors import InvalidName, InvalidOption, InvalidPayload, ResultNotStored, show_value
+from django_pgbroker.domain.failures.saved_errors import restore_error, save_error
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.missing_values import MissingValue, require
 from django_pgbroker.domain.payload import SMALL_LIMIT_BYTES, sanitise_text
+from django_pgbroker.domain.redaction import Secrets
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.domain.typed.serialization import decode_separately, encode_separately
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.db.savepoints import limiting_savepoints
+from django_pgbroker.runtime.db.second_connections import NoSecondConnection, call_on_second_connection, start_in_thread
 from django_pgbroker.runtime.db.session_limits import atomic_without_timeout
 from django_pgbroker.store.encoding import can_store
-from django_pgbroker.store.gateway import CallerGateway, autocommit
-from django_pgbroker.store.progress import CURSOR, SavedValue, find_steps, record_step
+from django_pgbroker.store.gateway import CallerGateway, autocommit, separate_transaction
+from django_pgbroker.store.progress import (
+    CURSOR,
+    NAME_LIMIT,
+    SavedValue,
+    find_steps,
+    name_failure,
+    record_failure,
+    record_step,
+)
 from django_pgbroker.worker.handlers.link import JobLink
+from django_pgbroker.worker.handlers.step_failures import StepFailures
 
-NAME_LIMIT = 200
+#: The size of each argument and attribute of a failed step's exception.
+_ERROR_VALUE_BYTES = 16_384
+
+_LOCK_TIMEOUT_MILLISECONDS = 3_000
 
 _LOST = Stop(StopKind.LOST, "lease lost; step or cursor not saved")
 
@@ -43,6 +62,8 @@ class StepStore:
 
     #: The job's fields for log records.
     about: JobIdentity | None = None
+    #: The job's hidden arguments, which a saved failure must not repeat.
+    secrets: Secrets | None = None
 
     def __init__(
         self, job_id: int, lease_token: int, link: JobLink, database: str, limit_bytes: int, *, is_atomic: bool = False
@@ -60,6 +81,7 @@ class StepStore:
         self._is_read = False
         #: The steps that were entered in this attempt.
         self._entered: set[str] = set()
+        self._failures = StepFailures()
 
     def read(self) -> None:
         if not self._is_read:
@@ -108,14 +130,78 @@ class StepStore:
         if name in self._entered:
             raise InvalidOption(f"Step {name!r} was already entered in this attempt. Give each step a unique name.")
         self._entered.add(name)
+        self._failures.remove(name)
         return name not in self._known
 
     def forget(self, name: str) -> None:
         """Allow a failed step to be entered again."""
         self._entered.discard(name)
 
+    def fail(self, name: str, error: BaseException) -> None:
+        """Remember that a new step has raised, in case the handler goes on to another step."""
+        self.forget(name)
+        if not (self._is_atomic or isinstance(error, JobStopped)):
+            self._failures.add(name, error)
+
+    def find_handled(self) -> dict[str, BaseException]:
+        """Return the failures to save before a new step starts. Call this in that step's task."""
+        return self._failures.find_handled()
+
+    def begin(self, name: str, handled: Mapping[str, BaseException]) -> None:
+        """Prepare to run a new step: save the ``handled`` failures, or raise the step's own from an earlier attempt."""
+        try:
+            for failed, error in handled.items():
+                if self._save_failure(name_failure(failed), error):
+                    self._failures.remove(failed)
+            if name_failure(name) in self._known:
+                error = restore_error(require(self.recall(name_failure(name))))
+                error.add_note(
+                    f"Step {name!r} raised this in an earlier attempt, and the handler went on to another step. To "
+                    "run it again, redrive the job with force."
+                )
+                raise error
+        except BaseException:
+            self.forget(name)
+            raise
+
+    def _save_failure(self, name: str, error: BaseException) -> bool:
+        value = save_error(error, self._keep_storable)
+        saved = SavedValue(*encode_separately(value, "value", sys.maxsize, registry.saved_classes))
+        return self._write_failure(name, saved)
+
+    def _keep_storable(self, values: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the values of an exception that can be stored. Like any stored error, they contain no secrets."""
+        kept, redact = {}, self.secrets.redact if self.secrets else str
+        for name, given in values.items():
+            value = sanitise_text(redact(given), MESSAGE_LIMIT) if type(given) is str else given
+            with suppress(InvalidPayload, ResultNotStored):
+                saved = SavedValue(*encode_separately(value, "value", _ERROR_VALUE_BYTES, registry.saved_classes))
+                if redact(saved.text) == saved.text and not has_credentials({name: value}) and self._can_store(saved):
+                    kept[name] = value
+        return kept
+
+    def _write_failure(self, name: str, saved: SavedValue) -> bool:
+        """Store a failure, and return whether it is committed.
+
+        The handler's transaction is avoided, because its rollback wouldn't undo a refund that was sent meanwhile.
+        """
+        record = partial(record_failure, job_id=self._job_id, lease_token=self._lease_token, name=name, saved=saved)
+        if is_in_transaction := self._is_in_transaction():
+            connecting = separate_transaction(self._database, _LOCK_TIMEOUT_MILLISECONDS)
+            start = partial(start_in_thread, name="pgbroker-failed-step")
+            # That connection doesn't see the job of a TestCase.
+            with suppress(NoSecondConnection):
+                if call_on_second_connection([self._database], connecting, record, start):
+                    return True
+        gateway = CallerGateway(self._database)
+        with autocommit(gateway.connection), gateway.all_or_nothing(read_committed=True):
+            is_saved = record(gateway)
+        if not is_saved:
+            raise JobStopped(_LOST)
+        return not is_in_transaction
+
     def needs_query(self, name: str) -> bool:
-        return name in self._known and self._known[name] is None
+        return self._known[name] is None if name in self._known else name_failure(name) in self._known
 
     def recall(self, name: str) -> Any:
         """Return what an earlier attempt saved, or a ``MissingValue``."""
@@ -140,6 +226,13 @@ class StepStore:
             self.forget(name)
             raise
 
+    def _can_store(self, saved: SavedValue) -> bool:
+        connection = CallerGateway(self._database).connection
+        with autocommit(connection):
+            connection.ensure_connection()
+            with connection.wrap_database_errors:
+                return can_store(connection.connection, saved)
+
     def _store(self, name: str, value: object) -> SavedValue:
         try:
             saved = SavedValue(*encode_separately(value, "value", self._limit, registry.saved_classes))
@@ -153,13 +246,10 @@ class StepStore:
     def _write(self, name: str, saved: SavedValue) -> None:
         if self._is_atomic:
             return
+        if not self._can_store(saved):
+            raise InvalidPayload("value", "It contains characters that the database's encoding does not support.")
         gateway = CallerGateway(self._database)
         with autocommit(gateway.connection):
-            gateway.connection.ensure_connection()
-            with gateway.connection.wrap_database_errors:
-                is_storable = can_store(gateway.connection.connection, saved)
-            if not is_storable:
-                raise InvalidPayload("value", "It contains characters that the database's encoding does not support.")
             is_large = len(saved.text) > SMALL_LIMIT_BYTES
             with limiting_savepoints(gateway), atomic_without_timeout(gateway) if is_large else nullcontext():
                 is_saved = record_step(gateway, self._job_id, self._lease_token, name, saved.text, types=saved.types)
@@ -219,17 +309,23 @@ class Step:
             raise SynchronousOnlyOperation(
                 f"{error} In an async handler, use `async with ctx.step({self.name!r})`."
             ) from error
-        return self._enter()
+        return self._prepare(self._enter())
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
-        if error is not None:
-            self._step_store.forget(self.name)
+        if error is None:
+            if self.is_new:
+                self._step_store.store(self.name, self._result)
         elif self.is_new:
-            self._step_store.store(self.name, self._result)
+            self._step_store.fail(self.name, error)
+        else:
+            self._step_store.forget(self.name)
 
     async def __aenter__(self) -> "Step":
         await self._step_store.aread()
-        return await sync_to_async(self._enter)() if self._step_store.needs_query(self.name) else self._enter()
+        handled = self._enter()
+        if handled or self._step_store.needs_query(self.name):
+            return await sync_to_async(self._prepare)(handled)
+        return self._prepare(handled)
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         if error is None and self.is_new:
@@ -237,8 +333,13 @@ class Step:
         else:
             self.__exit__(kind, error, traceback)
 
-    def _enter(self) -> "Step":
+    def _enter(self) -> dict[str, BaseException]:
         self.is_new = self._step_store.enter(self.name)
-        if not self.is_new:
+        return self._step_store.find_handled() if self.is_new else {}
+
+    def _prepare(self, handled: Mapping[str, BaseException]) -> "Step":
+        if self.is_new:
+            self._step_store.begin(self.name, handled)
+        else:
             self._result = self._step_store.recall(self.name)
         return self

@@ -1,0 +1,65 @@
+"""Convert a failed step's exception to a value that can be saved, and back, without pickling or importing anything."""
+
+from asyncio import CancelledError
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Any
+
+from django_pgbroker.domain.failures.classification import list_classes, name_class
+from django_pgbroker.domain.missing_values import MissingValue
+from django_pgbroker.domain.text import bounded_repr
+
+_MAX_GROUPED = 20
+_OS_ERROR_FIELDS = ("errno", "strerror")
+
+
+def save_error(error: BaseException, keep: Callable[[Mapping[str, Any]], dict[str, Any]]) -> dict[str, Any]:
+    """Return an exception's classes, arguments and attributes. ``keep`` selects the named values that can be saved."""
+    if isinstance(error, CancelledError):
+        error = TimeoutError()  # What asyncio.timeout() made of it. A later attempt has nothing to cancel.
+    attributes = {name: value for name, value in vars(error).items() if not name.startswith("__")}
+    if isinstance(error, OSError):
+        attributes |= {name: value for name in _OS_ERROR_FIELDS if (value := getattr(error, name)) is not None}
+    kept = keep(attributes)
+    saved: dict[str, Any] = {
+        "classes": [name_class(kind) for kind in list_classes(error) if issubclass(kind, BaseException)],
+        "attributes": kept,
+        "missing": [name for name in attributes if name not in kept],
+    }
+    args = error.args
+    if isinstance(error, BaseExceptionGroup):
+        args = (error.message,)
+        saved["errors"] = [save_error(each, keep) for each in error.exceptions[:_MAX_GROUPED]]
+    saved["args"] = [(keep({"": each}) or keep({"": bounded_repr(type(each))})).get("") for each in args]
+    return saved
+
+
+def restore_error(saved: Mapping[str, Any]) -> BaseException:
+    """Return an exception that the same ``except`` clauses catch. If its class is gone, use the nearest base class.
+
+    ``__init__()`` is not called, because its parameters often differ from the exception's ``args``.
+    """
+    args = list(saved["args"])
+    if "errors" in saved:
+        args.append([restore_error(each) for each in saved["errors"]])
+    loaded = _find_loaded_classes()
+    error: BaseException = Exception(*args)
+    for name in saved["classes"]:
+        with suppress(Exception):
+            error = loaded[name].__new__(loaded[name], *args)
+            error.args = tuple(args)
+            break
+    for name in saved["missing"]:
+        vars(error)[name] = MissingValue(f"The attribute {name!r} of a failed step's exception was not stored.")
+    for name, value in saved["attributes"].items():
+        with suppress(Exception):
+            object.__setattr__(error, name, value)
+    return error
+
+
+def _find_loaded_classes() -> dict[str, type[BaseException]]:
+    """Include the classes that no module exports, such as botocore's. Of those with the same name, the newest wins."""
+    classes = [BaseException]
+    for kind in classes:
+        classes += type.__subclasses__(kind)
+    return {name_class(kind): kind for kind in classes}

@@ -1,0 +1,354 @@
+"""A refunded order is not shipped: a step doesn't run again once the handler has handled its failure."""
+
+import asyncio
+import contextlib
+import inspect
+import json
+from decimal import Decimal
+
+import pytest
+from django.db import transaction
+
+import django_pgbroker as broker
+from django_pgbroker import Cancel, Constant, Discard, JobState, job
+from django_pgbroker.domain.errors import ResultNotStored
+from django_pgbroker.inline.memory import forget_all
+from django_pgbroker.models import JobStep
+from django_pgbroker.registry import registry
+from django_pgbroker.testing import FakeJobContext, run_jobs
+from tests.admin.pages import detail_url
+from tests.messages import mentions
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("broker_database")]
+
+
+class ShippingError(Exception):
+    def __init__(self, *, code, response=None):
+        super().__init__(f"carrier answered {code}")
+        self.code, self.response = code, response
+
+
+class Shop:
+    """Records what succeeds. Each name in ``failing`` fails once."""
+
+    def __init__(self):
+        self.done, self.failing = [], ["ship"]
+
+    def do(self, name):
+        if name in self.failing:
+            self.failing.remove(name)
+            raise ShippingError(code=503)
+        self.done.append(name)
+
+    async def ado(self, name):
+        await asyncio.sleep(0)
+        self.do(name)
+
+    def step(self, ctx, name):
+        ctx.run_step(name, self.do, name)
+
+    async def astep(self, ctx, name):
+        await ctx.arun_step(name, self.ado, name)
+
+    def saga(self, ctx):
+        self.step(ctx, "charge")
+        try:
+            self.step(ctx, "ship")
+        except ShippingError:
+            self.step(ctx, "refund")
+            raise
+
+    def saga_with_flag(self, ctx):
+        self.step(ctx, "charge")
+        with contextlib.suppress(ShippingError):
+            return self.step(ctx, "ship")
+        self.step(ctx, "refund")
+        raise ValueError("not shipped")
+
+    async def async_saga(self, ctx):
+        await self.astep(ctx, "charge")
+        try:
+            await self.astep(ctx, "ship")
+        except ShippingError:
+            await self.astep(ctx, "refund")
+            raise
+
+    async def saga_in_tasks(self, ctx):
+        await self.astep(ctx, "charge")
+        try:
+            await asyncio.gather(self.astep(ctx, "ship"))
+        except ShippingError:
+            await asyncio.gather(self.astep(ctx, "refund"))
+            raise
+
+    async def saga_with_gathered_errors(self, ctx):
+        results = await asyncio.gather(self.astep(ctx, "charge"), self.astep(ctx, "ship"), return_exceptions=True)
+        if results[1]:
+            await self.astep(ctx, "refund")
+            raise results[1]
+
+    async def saga_with_task_group(self, ctx):
+        async def ship():
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self.ado("ship"))
+
+        await self.astep(ctx, "charge")
+        try:
+            await ctx.arun_step("ship", ship)
+        except* ShippingError:
+            await self.astep(ctx, "refund")
+            raise
+
+    async def saga_with_timeout(self, ctx):
+        await self.astep(ctx, "charge")
+        try:
+            async with asyncio.timeout(None) as limit, ctx.step("ship"):
+                if ctx.attempt == 1:
+                    limit.reschedule(0)
+                    await asyncio.Event().wait()
+                self.done.append("ship")
+        except TimeoutError:
+            await self.astep(ctx, "refund")
+            raise
+
+
+@pytest.fixture(autouse=True)
+def shop():
+    yield Shop()
+    registry.forget("test.order")
+
+
+@pytest.fixture(params=["worker", "run_jobs", "inline"])
+def run(request, settings):
+    """Return a function that runs a handler as a job with three attempts, and returns its final state."""
+    if request.param == "inline":
+        settings.PGBROKER = {"INLINE": True}
+    run_all = request.getfixturevalue("run_until_empty") if request.param == "worker" else run_quietly
+
+    def run(handler):
+        handle = declare_order(handler).enqueue()
+        run_all()
+        return handle.status()
+
+    yield run
+    forget_all()
+
+
+def declare_order(handler, **options):
+    def order(ctx, address=""):
+        return handler(ctx)
+
+    async def aorder(ctx, address=""):
+        return await handler(ctx)
+
+    is_async = inspect.iscoroutinefunction(handler)
+    return job("test.order", max_attempts=3, retry=Constant(0), **options)(aorder if is_async else order)
+
+
+def run_quietly():
+    run_jobs(raise_errors=False)
+
+
+@pytest.mark.parametrize("failing", [["ship"], ["ship", "refund"]], ids=["refund works", "refund fails once"])
+@pytest.mark.parametrize("name", ["saga", "async_saga"])
+def test_a_retry_finishes_the_refund_and_does_not_ship(run, shop, name, failing):
+    shop.failing = list(failing)
+    assert run(getattr(shop, name)) is JobState.DEAD
+    assert shop.done == ["charge", "refund"]
+
+
+@pytest.mark.parametrize(
+    "name",
+    ["saga_with_flag", "saga_in_tasks", "saga_with_gathered_errors", "saga_with_task_group", "saga_with_timeout"],
+)
+def test_other_ways_to_write_a_saga(shop, name):
+    shop.failing.append("refund")
+    handle = declare_order(getattr(shop, name)).enqueue()
+    run_quietly()
+    assert (handle.status(), shop.done) == (JobState.DEAD, ["charge", "refund"])
+
+
+def test_a_rollback_of_the_compensation_does_not_forget_the_failure(shop):
+    def saga(ctx):
+        try:
+            shop.step(ctx, "ship")
+        except ShippingError:
+            with transaction.atomic(), ctx.step("refund"):
+                shop.do("refund")
+                if ctx.attempt == 1:
+                    raise TimeoutError("the refund was sent, but its answer is lost") from None
+            raise
+
+    declare_order(saga).enqueue()
+    run_quietly()
+    assert set(shop.done) == {"refund"}
+
+
+@pytest.mark.parametrize("moment", ["ship", "refund"])
+def test_a_deploy_before_or_during_the_compensation(shop, start, gate, moment):
+    do = shop.do
+
+    def wait_and_do(name):
+        if name == moment:
+            gate.wait()
+        do(name)
+
+    def saga(ctx):
+        try:
+            shop.step(ctx, "ship")
+        except ShippingError:
+            shop.step(ctx, "refund")
+            shop.step(ctx, "apologize")
+
+    shop.do = wait_and_do
+    declare_order(saga).enqueue()
+    worker = start()
+    gate.wait_until_arrived()
+    worker.worker.stopping.request_drain()
+    gate.open()
+    worker.join()
+    start(until_empty=True).join()
+    assert shop.done == (["ship"] if moment == "ship" else ["refund", "apologize"])
+
+
+def test_a_fallback_is_kept_and_later_steps_are_retried(run, shop):
+    def deliver(ctx):
+        try:
+            shop.step(ctx, "primary")
+        except ShippingError:
+            shop.step(ctx, "fallback")
+        shop.step(ctx, "notify")
+
+    shop.failing = ["primary", "notify"]
+    assert run(deliver) is JobState.COMPLETED
+    assert shop.done == ["fallback", "notify"]
+
+
+def test_a_step_is_retried_in_a_loop_with_other_steps_between(run, shop):
+    def deliver(ctx):
+        for number in range(3):
+            try:
+                shop.step(ctx, "ship")
+                break
+            except ShippingError:
+                shop.step(ctx, f"log in {number}")
+        shop.step(ctx, "notify")
+
+    shop.failing = ["ship", "notify"]
+    assert run(deliver) is JobState.COMPLETED
+    assert shop.done == ["log in 0", "ship", "notify"]
+
+
+def test_nested_steps_that_are_retried_in_a_loop_run_again_in_the_next_attempt(shop):
+    def deliver(ctx):
+        for _ in range(2):
+            with contextlib.suppress(ShippingError):
+                return ctx.run_step("order", shop.step, ctx, "ship")
+        raise ValueError("not shipped")
+
+    shop.failing = ["ship", "ship"]
+    declare_order(deliver).enqueue()
+    run_quietly()
+    assert shop.done == ["ship"]
+
+
+def test_a_parallel_task_does_not_make_a_failure_final(run, shop):
+    async def deliver(ctx):
+        failed = asyncio.Event()
+
+        async def ship():
+            try:
+                await shop.astep(ctx, "ship")
+            finally:
+                failed.set()
+
+        async def notify():
+            await failed.wait()
+            await shop.astep(ctx, "notify")
+
+        if error := (await asyncio.gather(ship(), notify(), return_exceptions=True))[0]:
+            raise error
+
+    assert run(deliver) is JobState.COMPLETED
+    assert shop.done == ["notify", "ship"]
+
+
+def test_a_redrive_finishes_the_refund_and_only_force_ships(shop):
+    shop.failing += ["refund"] * 3
+    handle = declare_order(shop.saga).enqueue()
+    run_quietly()
+    assert broker.redrive_jobs(handle.id, actor="ada").changed == 1
+    run_quietly()
+    assert shop.done == ["charge", "refund"]
+
+    broker.redrive_jobs(handle.id, force=True, actor="ada")
+    run_quietly()
+    assert (handle.status(), shop.done) == (JobState.COMPLETED, ["charge", "refund", "ship"])
+
+
+@pytest.mark.parametrize("deletion", ["cancel", "discard", "edit"])
+def test_a_redrive_is_refused_if_the_saved_steps_are_gone(shop, deletion):
+    def saga(ctx):
+        try:
+            shop.saga(ctx)
+        except ShippingError as error:
+            raise (Cancel if deletion == "cancel" else Discard)("refunded") from error
+
+    handle = declare_order(saga).enqueue()
+    run_quietly()
+    if deletion == "discard":
+        broker.discard_jobs(handle.id, actor="ada")
+    elif deletion == "edit":
+        broker.edit_job(handle.id, {"address": "Main Street"}, actor="ada")
+
+    for action in (broker.redrive_jobs, broker.retry_jobs):
+        [refusal] = action(handle.id, actor="ada").refusals
+        assert mentions(refusal.reason, "--force")
+    assert broker.redrive_jobs(handle.id, force=True, actor="ada").changed == 1
+    broker.cancel_jobs(handle.id, actor="ada")
+    assert broker.redrive_jobs(handle.id, actor="ada").changed == 1
+
+
+def test_a_later_attempt_gets_the_same_exception():
+    def fail(error):
+        raise error
+
+    def replay(error):
+        first = FakeJobContext()
+        with contextlib.suppress(Exception):
+            first.run_step("x" * 200, fail, error)
+        first.run_step("refund", int)
+        with pytest.raises(type(error)) as caught:
+            FakeJobContext(steps=first.steps).run_step("x" * 200, int)
+        return caught.value
+
+    error = replay(ShippingError(code=Decimal(503), response=object()))
+    assert (str(error), error.code) == ("carrier answered 503", Decimal(503))
+    with pytest.raises(ResultNotStored):
+        _ = error.response.status_code
+    assert replay(FileNotFoundError(2, "gone")).errno == 2
+    assert replay(KeyError("a\x00b", object())).args[0].startswith("a")
+
+
+def test_a_test_can_start_after_a_handled_failure(shop):
+    shop.failing = []
+    with pytest.raises(ShippingError):
+        shop.saga(FakeJobContext(steps={"charge": None, "ship": ShippingError(code=503)}))
+    assert shop.done == ["refund"]
+
+
+def test_a_saved_failure_is_shown_without_secrets(admin_client):
+    @job("test.order", max_attempts=1)
+    def order(ctx, password):
+        error = ValueError(f"refused {password}", ("login", password))
+        error.api_key = "key-of-the-carrier"
+        with contextlib.suppress(ValueError), ctx.step("ship"):
+            raise error
+        ctx.run_step("refund", int)
+        raise Discard("refunded")
+
+    handle = order.enqueue(password="correct horse")
+    run_quietly()
+    stored = json.dumps(list(JobStep.objects.values_list("result", flat=True)))
+    assert ("refused" in stored, "horse" in stored, "carrier" in stored) == (True, False, False)
+    assert "ship (failed)" in admin_client.get(detail_url("deadletter", handle.id), follow=True).text
