@@ -114,6 +114,8 @@ PARAMS = {
     "lock_parent_groups": {"ids": LIVE_IDS},
     "lock_restorable_jobs": {"ids": CANCELLED_IDS},
     "forget_failed_edges": {"ids": CANCELLED_IDS},
+    "find_resumed_work": {"ids": "{1001}"},
+    "find_handled_groups": {"ids": LIVE_IDS},
     "redrive_jobs": {
         "ids": CANCELLED_IDS, "keep_attempts": False, "timeout_seconds": 60, "is_revival": True, "at_most_once": "{}",
     },
