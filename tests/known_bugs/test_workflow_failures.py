@@ -117,7 +117,7 @@ def test_redrive_reopens_a_failed_group_and_each_callback_runs_once(start, flow,
     assert flow.group_state(group) is GroupState.FAILED
 
     ran.failures["left"] = 0
-    assert redrive_jobs([bad], actor="ada").changed == 1
+    assert redrive_jobs([bad], force=True, actor="ada").changed == 1
     # The member's worker aggregates both the redrive and the completion, which restores the callback.
     wait_until(lambda: flow.state(on[Callback.COMPLETED]) is JobState.COMPLETED, "the callback of the success runs")
     worker.drain()

@@ -192,7 +192,8 @@ class Workflows:
             each for each in self.model.jobs.values() if each.state.is_finished and each.state is not JobState.COMPLETED
         ]
         unsatisfiable = {each.id for each in ended if self.model.is_unsatisfiable(each.id)}
-        self._change(redrive_jobs, ended, lambda chosen: self.model.redrive(chosen.id), refused=unsatisfiable)
+        force = partial(redrive_jobs, force=True)
+        self._change(force, ended, lambda chosen: self.model.redrive(chosen.id), refused=unsatisfiable)
 
     def release(self) -> None:
         blocked = [each for each in self.model.jobs.values() if each.state is JobState.BLOCKED]
@@ -204,7 +205,7 @@ class Workflows:
             return
         chosen = self.choose.choice(candidates)
         report = action([chosen.id], actor="ada")
-        name = getattr(action, "__name__", "cancel_jobs")
+        name = getattr(action, "func", action).__name__
         if chosen.id in refused:
             assert report.refused == 1, f"{name} of {chosen.id} was not refused\n{self.history_log}"
             return
