@@ -5,7 +5,6 @@ from functools import reduce
 
 import pytest
 from django.db import connection, transaction
-from tests.domain.test_bounded_values import bounded
 
 from django_pgbroker import (
     CyclicDependency,
@@ -27,6 +26,7 @@ from django_pgbroker import (
 from django_pgbroker.models import Job, JobDependency, RunGroup
 from django_pgbroker.operations.enqueue import plans
 from django_pgbroker.testing import run_jobs
+from tests.domain.test_bounded_values import bounded
 
 pytestmark = pytest.mark.django_db
 
