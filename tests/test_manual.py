@@ -42,7 +42,7 @@ COMPLETED = {
     "start/other-queues.md": {"shop.charge"},
     "write/failures.md": {"shop.charge", "shop.fetch_report"},
     "write/limits.md": {"shop.export", "shop.sync", "shop.charge"},
-    "write/workflows.md": {"shop.count_words", "shop.total"},
+    "write/workflows.md": {"shop.count_words", "shop.total", "shop.fulfil"},
     "write/long-jobs.md": {"shop.import_pages", "shop.import_orders"},
     "write/executors.md": {"shop.render", "shop.refresh_prices", "crm.push"},
     "run/incidents.md": set(),

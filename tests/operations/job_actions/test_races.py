@@ -140,7 +140,7 @@ def test_action_waits_for_competing_transaction_and_sees_its_result(  # noqa: PL
         finally:
             connection.close()
 
-    waiting = "select count(*) from pg_stat_activity where wait_event_type = 'Lock' and query like '%%for update%%'"
+    waiting = "select count(*) from pg_stat_activity where wait_event_type = 'Lock' and query ~ 'for (no key )?update'"
     with ThreadPoolExecutor(1) as pool:
         with other_gateway.transaction():
             assert racer(other_gateway, job_id), "the racer has the job"
