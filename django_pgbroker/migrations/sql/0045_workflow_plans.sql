@@ -5,7 +5,7 @@ alter table pgbroker.job_dependency add column addition uuid;
 -- A reference is an ID, a negative position among this call's groups or jobs, or 0 for none. If the tenant, a queue or a
 -- job type does not exist, it inserts nothing and returns null.
 create function pgbroker.insert_workflow_v1(
-    tenant_name text, groups json, specs json, spec_numbers int[], group_refs bigint[], offsets int[], all_arguments jsonb,
+    tenant_name text, groups json, specs jsonb, spec_numbers int[], group_refs bigint[], offsets int[], all_arguments jsonb,
     all_headers jsonb, edges json, deltas json
 ) returns bigint[]
 language plpgsql volatile
@@ -19,13 +19,15 @@ declare
     group_ids bigint[] := '{}';
     job_ids bigint[] := '{}';
 begin
-    select id into owner_id from pgbroker.tenant where name = tenant_name;
-    if not found then
-        return null;
+    if groups is not null or cardinality(spec_numbers) = 0 then
+        select id into owner_id from pgbroker.tenant where name = tenant_name;
+        if not found then
+            return null;
+        end if;
     end if;
     if groups is not null then
         perform
-        from json_to_recordset(specs) as given (queue text, job_type text)
+        from jsonb_to_recordset(specs) as given (queue text, job_type text)
         where not exists (select from pgbroker.queue where name = given.queue offset 0)
            or not exists (select from pgbroker.job_type where name = given.job_type offset 0);
         if found then
@@ -53,38 +55,39 @@ begin
         end loop;
     end if;
     if cardinality(spec_numbers) > 0 then
-        with spec as materialized (
-            select *, case
-                when unmet > 0 then 3
-                when available_at > pgbroker.clock() then 2
-                else 0
-            end as state,
-            coalesce(least(latest_start, deadline_at), 'infinity') as expires_at
-            from (
-                select
-                    given.*, queue.id as queue_id, queue.ageing_seconds, queue.is_fair, job_type.id as job_type_id,
-                    tenant.id as tenant_id,
-                    pgbroker.clock() as created_at,
-                    greatest(pgbroker.clock(), start_at, pgbroker.clock() + make_interval(secs => start_in)) as available_at,
-                    least(expire_at, pgbroker.clock() + make_interval(secs => expire_in)) as latest_start,
-                    least(finish_at, pgbroker.clock() + make_interval(secs => finish_in)) as deadline_at,
-                    null::bigint as id, 0 as attempt, 0 as deaths, 0 as interruptions, false as is_tracked
-                from json_populate_recordset(null::pgbroker.job_spec, specs) with ordinality as given
-                cross join lateral (select id, ageing_seconds, is_fair from pgbroker.queue where name = given.queue offset 0) as queue
-                cross join lateral (select id from pgbroker.job_type where name = given.job_type offset 0) as job_type
-                cross join lateral (select id from pgbroker.tenant where name = given.tenant offset 0) as tenant
-            ) as resolved
-        ),
-        new_job as materialized (
+        with new_job as materialized (
             select
-                position::int - 1 as index, nullif(all_headers -> position::int - 1, 'null') as headers,
-                case when group_ref < 0 then group_ids[-group_ref] else nullif(group_ref, 0) end as run_group_id,
-                created_at - earlier * interval '1 microsecond' as created_at,
+                index, nullif(all_headers -> index - 1, 'null') as headers,
+                case when group_refs[index] < 0 then group_ids[-group_refs[index]] else nullif(group_refs[index], 0) end as run_group_id,
+                created_at - offsets[index] * interval '1 microsecond' as created_at,
                 id, tenant_id, queue_id, job_type_id, available_at, priority, max_attempts, timeout_seconds, state, ageing_seconds,
                 is_fair, expires_at, deadline_at, unmet, attempt, deaths, interruptions, is_tracked, version, correlation_id, created_by
-            from unnest(spec_numbers, group_refs, offsets) with ordinality as given (spec_number, group_ref, earlier, position)
-            join spec on spec.ordinality = spec_number
-            where (select count(*) from spec) = json_array_length(specs)
+            from (
+                select *, case
+                    when unmet > 0 then 3
+                    when available_at > pgbroker.clock() then 2
+                    else 0
+                end as state,
+                coalesce(least(latest_start, deadline_at), 'infinity') as expires_at
+                from (
+                    select
+                        given.*, queue.id as queue_id, queue.ageing_seconds, queue.is_fair, job_type.id as job_type_id,
+                        tenant.id as tenant_id,
+                        pgbroker.clock() as created_at,
+                        greatest(pgbroker.clock(), start_at, pgbroker.clock() + make_interval(secs => start_in)) as available_at,
+                        least(expire_at, pgbroker.clock() + make_interval(secs => expire_in)) as latest_start,
+                        least(finish_at, pgbroker.clock() + make_interval(secs => finish_in)) as deadline_at,
+                        null::bigint as id, 0 as attempt, 0 as deaths, 0 as interruptions, false as is_tracked
+                    from (
+                    select index, spec.*
+                    from generate_subscripts(spec_numbers, 1) as index
+                    cross join lateral jsonb_populate_record(null::pgbroker.job_spec, specs -> spec_numbers[index] - 1) as spec
+                ) as given
+                    cross join lateral (select id, ageing_seconds, is_fair from pgbroker.queue where name = given.queue offset 0) as queue
+                    cross join lateral (select id from pgbroker.job_type where name = given.job_type offset 0) as job_type
+                    cross join lateral (select id from pgbroker.tenant where name = given.tenant offset 0) as tenant
+                ) as resolved
+            ) as resolved_job
         ),
         inserted as (
             insert into pgbroker.job (
@@ -103,18 +106,19 @@ begin
                 case when is_fair then tenant_id end,
                 hashtextextended((0)::text || ':' || (tenant_id)::text || ':' || (headers ->> 'pgbroker.sequence'), 0) & 9223372036854775807
             from new_job
-            order by index
+            where (select count(*) from new_job) = cardinality(spec_numbers)
             returning id
         ),
         new_ids as materialized (
-            select array(select id from inserted order by id) as ids
+            select array(select id from inserted) as ids
         ),
         inserted_payload as (
             insert into pgbroker.job_payload (job_id, version, arguments, headers, correlation_id, created_by)
-            select (select ids from new_ids)[index + 1], version, arguments, headers, correlation_id, created_by
-            from (select *, all_arguments -> index as arguments from new_job) as new_job
+            select (select ids from new_ids)[index], version, arguments, headers, correlation_id, created_by
+            from (select *, all_arguments -> index - 1 as arguments from new_job) as new_job
+            where (select ids from new_ids) <> '{}'
         )
-        select ids into job_ids from new_ids;
+        select ids, (select tenant_id from new_job limit 1) into job_ids, owner_id from new_ids;
         if cardinality(job_ids) = 0 then
             return null;
         end if;

@@ -82,34 +82,37 @@ select $1, {{ kept_payload_columns }}
 
 -- fragment: insert_workflow_jobs
 -- The statement that inserts the jobs in the function pgbroker.insert_workflow_v1. If its expansion changes, add a migration.
-with spec as materialized (
-    {{ resolve_specs(json_populate_recordset(null::pgbroker.job_spec, specs) with ordinality) }}
-),
-new_job as materialized (
+-- It has no join and no sort, which would cost a small workflow more than looking up the names of each job.
+with new_job as materialized (
     select
-        position::int - 1 as index, nullif(all_headers -> position::int - 1, 'null') as headers,
-        case when group_ref < 0 then group_ids[-group_ref] else nullif(group_ref, 0) end as run_group_id,
-        created_at - earlier * interval '1 microsecond' as created_at,
+        index, nullif(all_headers -> index - 1, 'null') as headers,
+        case when group_refs[index] < 0 then group_ids[-group_refs[index]] else nullif(group_refs[index], 0) end as run_group_id,
+        created_at - offsets[index] * interval '1 microsecond' as created_at,
         id, tenant_id, queue_id, job_type_id, available_at, priority, max_attempts, timeout_seconds, state, ageing_seconds,
         is_fair, expires_at, deadline_at, unmet, attempt, deaths, interruptions, is_tracked, version, correlation_id, created_by
-    from unnest(spec_numbers, group_refs, offsets) with ordinality as given (spec_number, group_ref, earlier, position)
-    join spec on spec.ordinality = spec_number
-    where (select count(*) from spec) = json_array_length(specs)
+    from (
+        {{ resolve_specs((
+            select index, spec.*
+            from generate_subscripts(spec_numbers, 1) as index
+            cross join lateral jsonb_populate_record(null::pgbroker.job_spec, specs -> spec_numbers[index] - 1) as spec
+        )) }}
+    ) as resolved_job
 ),
 inserted as (
     {{ insert_jobs(user) }}
     from new_job
-    order by index
+    where (select count(*) from new_job) = cardinality(spec_numbers)
     returning id
 ),
 new_ids as materialized (
-    select array(select id from inserted order by id) as ids
+    select array(select id from inserted) as ids
 ),
 inserted_payload as (
-    {{ insert_payloads((select ids from new_ids)[index + 1]) }}
-    from (select *, all_arguments -> index as arguments from new_job) as new_job
+    {{ insert_payloads((select ids from new_ids)[index]) }}
+    from (select *, all_arguments -> index - 1 as arguments from new_job) as new_job
+    where (select ids from new_ids) <> '{}'
 )
-select ids into job_ids from new_ids
+select ids, (select tenant_id from new_job limit 1) into job_ids, owner_id from new_ids
 
 
 -- fragment: optional_payload_columns
