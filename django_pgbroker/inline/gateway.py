@@ -17,13 +17,13 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.completion import Completion, GroupCounters
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target, TargetKind
 from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, GroupState
-from django_pgbroker.domain.workflows.plan import GroupSpec, Plan, PlanGroup, PlanJob
+from django_pgbroker.domain.workflows.plan import GENERATED_NAME, GroupSpec, Plan, PlanGroup, PlanJob
 from django_pgbroker.inline.memory import MAX_KEPT, Group, Job, Node, lock, now
 from django_pgbroker.inline.runner import Change, current_memory, find_runner, list_uncommitted
 from django_pgbroker.operations.databases import check_alias
 from django_pgbroker.operations.enqueue.deduplicate import Stored
 from django_pgbroker.operations.enqueue.pipeline import send_job_enqueued
-from django_pgbroker.operations.enqueue.plans import GENERATED_NAMES, describe_taken_name
+from django_pgbroker.operations.enqueue.plans import describe_taken_name
 from django_pgbroker.store.gateway import CallerGateway, Params, Row
 from django_pgbroker.store.job_queries import Run
 
@@ -139,7 +139,7 @@ class InlineGateway(CallerGateway):
 
     def _check_names(self, tenant: str, names: Sequence[str]) -> None:
         # Generated names are unique, and a search for each group of a large workflow would be slow.
-        given = Counter(name for name in names if not name.startswith(GENERATED_NAMES))
+        given = Counter(name for name in names if not GENERATED_NAME.fullmatch(name))
         for name, uses in given.items():
             if uses > 1 or self._sql_find_run_group(id=None, tenant=tenant, name=name):
                 raise describe_taken_name(tenant, repr(name))

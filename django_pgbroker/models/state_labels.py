@@ -75,6 +75,7 @@ _LABELS = {
     "unknown type": pgettext_lazy("parked reason", "unknown job type"),
     "quarantine": pgettext_lazy("parked reason", "quarantine"),
     "breaker": pgettext_lazy("parked reason", "circuit breaker"),
+    "chunk": pgettext_lazy("parked reason", "filling a chunk"),
 }
 
 

@@ -274,10 +274,9 @@ def test_query_count_is_constant_and_counts_are_bounded(operator: Client, model:
     assert len(with_many) <= 11
     for query_text in (captured["sql"].lower() for captured in [*with_5, *with_many]):
         # The jobs in a tab or of a tenant, and those that wait for a signal or a limit, are counted up to a bound.
-        assert "count(" not in query_text or any(
-            each in query_text
-            for each in ("as awaited_jobs", "as all_parked", "from sample", "as scanned", "as walked", "as claimed")
-        )
+        # So are nested run groups.
+        bounded = ("as awaited_jobs", "as all_parked", "from sample", "as scanned", "as walked", "as claimed", "top_id")
+        assert "count(" not in query_text or any(each in query_text for each in bounded)
         # OFFSET 0 is allowed because it only constrains the planner's choice of joins.
         assert " offset " not in query_text.replace(" offset 0\n", "").replace(" offset 0)", ")")
 

@@ -12,6 +12,7 @@ from django_pgbroker import (
     JobStopped,
     cancel_group,
     chord,
+    edit_job,
     find_group,
     group,
     open_group,
@@ -138,6 +139,38 @@ def test_a_dead_member_fails_the_group_and_its_redrive_adds_nothing_twice(declar
     run_jobs()
 
     assert (last.result(), sorted(read.calls)) == ([None, 2, 3], [1, 2, 3])
+
+
+def test_a_member_that_has_added_cannot_be_edited_and_adds_deleted_steps_again(declare, read):
+    broken = [True]
+
+    @declare(max_attempts=1)
+    def split(ctx, number):
+        ctx.add(read.s(number))
+        if broken and broken.pop():
+            raise ValueError("broken")
+
+    group(split.s(1)).enqueue()
+    run_jobs(raise_errors=False)
+    dead = ArchivedJob.objects.get(state=JobState.DEAD).id
+    assert edit_job(dead, {"number": 2}, actor="ada").refused == 1
+
+    with connection.cursor() as cursor:
+        cursor.execute("delete from pgbroker.archived_job where id <> %s", [dead])  # As retention does.
+    redrive_jobs([dead], actor="ada")
+    run_jobs()
+    assert read.calls == [1]
+
+
+def test_a_refused_redrive_in_the_background_leaves_the_group_cancelled(read):
+    handle = group(read.s(1), name="document", on_failed=read.s(2)).enqueue()
+    cancel_group("document", actor="ada")
+    run_jobs()
+
+    redrive_group("document", actor="ada", in_background=True)
+    run_jobs()
+
+    assert (handle.status(), read.calls) == (GroupState.CANCELLED, [2])
 
 
 def test_an_async_member_adds(declare, read, run_until_empty):

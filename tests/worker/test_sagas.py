@@ -3,11 +3,16 @@
 import asyncio
 import contextlib
 import inspect
+import io
 import json
+import urllib.error
+from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
+from email.message import Message
 
 import pytest
-from django.db import transaction
+import requests
+from django.db import connection, transaction
 
 import django_pgbroker as broker
 from django_pgbroker import Cancel, Constant, Discard, JobState, job
@@ -271,6 +276,79 @@ def test_a_parallel_task_does_not_make_a_failure_final(run, shop):
 
     assert run(deliver) is JobState.COMPLETED
     assert shop.done == ["notify", "ship"]
+
+
+def test_other_threads_do_not_make_a_failure_final(run_until_empty, shop):
+    def deliver(ctx):
+        def step(name):
+            try:
+                shop.step(ctx, name)
+            finally:
+                connection.close()
+
+        with ThreadPoolExecutor(1) as pool:
+            futures = [pool.submit(step, name) for name in ("ship", "notify")]
+        futures[0].result()
+
+    handle = declare_order(deliver).enqueue()
+    run_until_empty()
+    assert (handle.status(), shop.done) == (JobState.COMPLETED, ["notify", "ship"])
+
+
+def test_the_new_tasks_of_a_parallel_branch_do_not_make_a_failure_final(run, shop):
+    async def deliver(ctx):
+        async def ship():
+            await asyncio.gather(shop.astep(ctx, "ship"))
+
+        async def notify():
+            await asyncio.wait([shipping])
+            await asyncio.gather(shop.astep(ctx, "notify"))
+
+        shipping = asyncio.create_task(ship())
+        await asyncio.create_task(notify())
+        await shipping
+
+    assert run(deliver) is JobState.COMPLETED
+    assert shop.done == ["notify", "ship"]
+
+
+def test_a_task_refunds_in_new_tasks(shop):
+    async def order(ctx):
+        try:
+            await asyncio.gather(shop.astep(ctx, "ship"))
+        except ShippingError:
+            await asyncio.gather(shop.astep(ctx, "refund"))
+            raise
+
+    async def orders(ctx):
+        await asyncio.create_task(order(ctx))
+
+    shop.failing.append("refund")
+    declare_order(orders).enqueue()
+    run_quietly()
+    assert shop.done == ["refund"]
+
+
+@pytest.mark.parametrize("library", ["urllib", "requests"])
+def test_a_retry_finishes_the_refund_after_an_http_error(run, shop, library):
+    def ship():
+        if library == "urllib":
+            raise urllib.error.HTTPError("carrier", 422, "No such street", Message(), io.BytesIO())
+        response = requests.Response()
+        response.status_code = 422
+        response.raise_for_status()
+
+    def saga(ctx):
+        try:
+            ctx.run_step("ship", ship)
+        except OSError as error:
+            if (error.code if library == "urllib" else error.response.status_code) != 422:
+                raise
+            shop.step(ctx, "refund")
+            raise Discard("refunded") from error
+
+    shop.failing = ["refund"]
+    assert (run(saga), shop.done) == (JobState.DEAD, ["refund"])
 
 
 def test_a_redrive_finishes_the_refund_and_only_force_ships(shop):

@@ -3,7 +3,6 @@
 Arrows bend only between rows. An arrow that skips a row gets its own slot in that row, so it never crosses a node.
 """
 
-import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
@@ -12,6 +11,7 @@ from statistics import fmean
 from typing import NamedTuple
 
 from django_pgbroker.domain.workflows.graph import EdgeStatus, Graph, Link, Node, NodeKind, group_key
+from django_pgbroker.domain.workflows.plan import GENERATED_NAME
 
 #: The keys of the nodes at the start and the end of an arrow.
 type Arrow = tuple[str, str]
@@ -28,8 +28,6 @@ MAX_LAYER = 10
 #: After this many clusters, the rest of the graph becomes one cluster.
 MAX_CLUSTERS = 100
 
-#: The name of an unnamed chain or group.
-GENERATED_NAME = re.compile(r"(chain|group):[0-9a-f-]{36}")
 
 #: An arrow for several dependencies shows the status that comes last here.
 _SEVERITY = (

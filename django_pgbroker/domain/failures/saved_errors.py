@@ -5,12 +5,36 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
 
+from django_pgbroker.domain.errors import ResultNotStored
 from django_pgbroker.domain.failures.classification import list_classes, name_class
 from django_pgbroker.domain.missing_values import MissingValue
 from django_pgbroker.domain.text import bounded_repr
 
 _MAX_GROUPED = 20
 _OS_ERROR_FIELDS = ("errno", "strerror")
+
+
+class AttributeNotStored(ResultNotStored, AttributeError):
+    """Libraries inspect an exception with ``getattr()`` and a default, which must not fail."""
+
+
+class _PartialObject:
+    """An attribute of which at most the numbers were saved, such as the ``status_code`` of an HTTP response."""
+
+    def __init__(self, name: str, numbers: Mapping[str, Any]) -> None:
+        vars(self).update(numbers, _name=name)
+
+    def __getattr__(self, name: str) -> Any:
+        raise AttributeNotStored(
+            f"The attribute {vars(self).get('_name')!r} of a failed step's exception was stored without {name!r}. In "
+            "the step, raise an exception of your own with the values that you need."
+        )
+
+
+def _list_numbers(value: object) -> dict[str, Any]:
+    """Texts are left out, because those of a response or a request can be credentials."""
+    fields = {} if type(value) is MissingValue else getattr(value, "__dict__", {})
+    return {name: +each for name, each in fields.items() if isinstance(each, int) and not name.startswith("_")}
 
 
 def save_error(error: BaseException, keep: Callable[[Mapping[str, Any]], dict[str, Any]]) -> dict[str, Any]:
@@ -24,7 +48,7 @@ def save_error(error: BaseException, keep: Callable[[Mapping[str, Any]], dict[st
     saved: dict[str, Any] = {
         "classes": [name_class(kind) for kind in list_classes(error) if issubclass(kind, BaseException)],
         "attributes": kept,
-        "missing": [name for name in attributes if name not in kept],
+        "missing": {name: keep(_list_numbers(value)) for name, value in attributes.items() if name not in kept},
     }
     args = error.args
     if isinstance(error, BaseExceptionGroup):
@@ -49,8 +73,8 @@ def restore_error(saved: Mapping[str, Any]) -> BaseException:
             error = loaded[name].__new__(loaded[name], *args)
             error.args = tuple(args)
             break
-    for name in saved["missing"]:
-        vars(error)[name] = MissingValue(f"The attribute {name!r} of a failed step's exception was not stored.")
+    for name, numbers in saved["missing"].items():
+        vars(error)[name] = _PartialObject(name, numbers)
     for name, value in saved["attributes"].items():
         with suppress(Exception):
             object.__setattr__(error, name, value)

@@ -1,11 +1,15 @@
 """A workflow that is ready to be stored: its run groups and jobs in order, and the dependencies between them."""
 
+import re
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from django_pgbroker.domain.validation import NOT_GIVEN, TimeSpec
 from django_pgbroker.domain.workflows.completion import Completion
 from django_pgbroker.domain.workflows.dependency_states import AtDeadline, Callback, OnFailure
+
+#: The name of an unnamed chain or group.
+GENERATED_NAME = re.compile(r"(chain|group):[0-9a-f-]{36}")
 
 
 class GroupSpec(NamedTuple):

@@ -44,6 +44,7 @@ from django_pgbroker.store.personal_data.holds import lock_holds
 from django_pgbroker.store.progress import find_steps
 from django_pgbroker.store.workflows.dependents import update_dependents
 from django_pgbroker.store.workflows.handled_failures import forget_step_failures, lock_handled_failures
+from django_pgbroker.store.workflows.plans import find_additions
 from django_pgbroker.store.workflows.redrive import (
     find_unredrivable,
     lock_open_parents,
@@ -214,6 +215,9 @@ def _edit(gateway: CallerGateway, jobs: Sequence[LockedJob], options: Options, a
         return BatchResult([], {}, unchanged=reason)
     arguments = _encode(declared, stored, options["arguments"], actor)
     payloads = (stored.arguments, stored.spec.version), (arguments, declared.version)
+    if find_additions(gateway, job.id) and not has_same_arguments(declared, job.tenant, *payloads):
+        reason = "it has added steps for its current arguments, cancel its run group and start another"
+        return BatchResult([], {}, unchanged=reason)
     if reason := _check_sequence(declared, stored, arguments) or exchange_key(gateway, job, *payloads):
         return BatchResult([], {}, unchanged=reason)
     after: dict[str, Any] = {}

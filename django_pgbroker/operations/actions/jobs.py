@@ -205,7 +205,8 @@ def edit_job(job_id: int, arguments: Mapping[str, object], **kwargs: Unpack[Acti
     """Replace the arguments of a waiting or dead job and return an `ActionReport`.
 
     If the values change, the job's saved steps and cursor are deleted, and it takes the unique or debounce key of the
-    new arguments. The edit is refused if another job holds that key, or if the sequence key would change.
+    new arguments. The edit is refused if another job holds that key, if the sequence key would change, or if the job
+    has called `ctx.add()`.
 
     Args:
         job_id: The job's ID.

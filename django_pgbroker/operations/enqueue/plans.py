@@ -10,7 +10,7 @@ from django_pgbroker.domain.errors import CyclicDependency, InvalidOption, NameT
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.validation import NOT_GIVEN
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Links, Target, TargetKind
-from django_pgbroker.domain.workflows.plan import Plan, PlanGroup, PlanJob
+from django_pgbroker.domain.workflows.plan import GENERATED_NAME, Plan, PlanGroup, PlanJob
 from django_pgbroker.operations.enqueue.dependencies import check_group, check_links
 from django_pgbroker.operations.enqueue.insert import BATCH_CHARACTERS, BATCH_JOBS, refusing_taken_names
 from django_pgbroker.runtime.names import create_missing_names, create_missing_tenant
@@ -26,8 +26,6 @@ from django_pgbroker.store.workflows.dependencies import (
     lock_parents,
 )
 from django_pgbroker.store.workflows.plans import PlanBatch, insert_batch
-
-GENERATED_NAMES = ("group:", "chain:")
 
 
 @dataclass(slots=True)
@@ -225,7 +223,7 @@ def _with_unique_names(jobs: Sequence[NewJob], plan: Plan) -> list[NewJob]:
 
 def _list_names(plan: Plan) -> list[str]:
     groups = (node for node in plan.nodes if isinstance(node, PlanGroup))
-    return [group.name for group in groups if not group.name.startswith(GENERATED_NAMES)]
+    return [group.name for group in groups if not GENERATED_NAME.fullmatch(group.name)]
 
 
 def _find_taken_name(gateway: CallerGateway, plan: Plan) -> NameTaken | None:

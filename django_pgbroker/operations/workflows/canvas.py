@@ -38,23 +38,24 @@ class Chain(Chainable):
     """Steps that run one after another. Create one with `chain()`.
 
     Attributes:
+        parts: The steps as they were passed.
         on_failure: What happens to a step if the previous one fails.
     """
 
-    _parts: tuple[Step, ...]
+    parts: tuple[Step, ...]
     on_failure: str = "cancel"
 
     def __post_init__(self) -> None:
-        _measure(self, self._parts)
+        _measure(self, self.parts)
 
     @cached_property
     def steps(self) -> tuple[Step, ...]:
         """The steps, in order. A chain with the same `on_failure` is replaced by its steps."""
-        steps, remaining = [], [*reversed(self._parts)]
+        steps, remaining = [], [*reversed(self.parts)]
         while remaining:
             step = remaining.pop()
             if _extends(step, self):
-                remaining += reversed(step._parts)
+                remaining += reversed(step.parts)
             else:
                 steps.append(step)
         return tuple(steps)

@@ -21,7 +21,6 @@ from django_pgbroker.operations.databases import alias_for_id, open_caller_gatew
 from django_pgbroker.operations.workflows.group_closing import (
     LOCK_TIMEOUT_MILLISECONDS,
     close_groups,
-    find_group_ids,
     is_blocked,
 )
 from django_pgbroker.operations.workflows.group_lookup import resolve_group
@@ -36,7 +35,6 @@ from django_pgbroker.store.workflows.run_groups import (
     begin_seal,
     mark_cancelled,
     seal_run_groups,
-    unmark_cancelled,
 )
 
 
@@ -127,9 +125,6 @@ def redrive_group(
     with wrapping_errors(action):
         options = {"keep_attempts": keep_attempts} | ({"force": True} if force else {})
         report = _change(run, options, group, in_background)
-        if report.changed or report.background_job_id:
-            with run.gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):
-                unmark_cancelled(run.gateway, find_group_ids(run.gateway, group.id))
         _audit_members(run, group, report)
     return _require_effect(report, f"Run group {group.name!r} has no dead, cancelled or expired members.")
 

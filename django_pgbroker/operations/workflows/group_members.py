@@ -24,7 +24,7 @@ from django_pgbroker.store.workflows.queries import (
     find_live_members,
 )
 from django_pgbroker.store.workflows.redrive import keep_cancelled
-from django_pgbroker.store.workflows.run_groups import aggregate_groups
+from django_pgbroker.store.workflows.run_groups import aggregate_groups, unmark_cancelled
 
 #: The action to record for each batch of members. The group has its own audit entry.
 MEMBER_ACTIONS = {CANCEL_GROUP.name: CANCEL_JOB, REDRIVE_GROUP.name: REDRIVE_JOB}
@@ -107,6 +107,9 @@ def _redrive_members(
             on_step(report)
             batch_report = _drop_stale_refusals(change.change_by_id(ids))
             refused += [refusal.job_id for refusal in batch_report.refusals]
+            if batch_report.changed and not report.changed:
+                with change.gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):
+                    unmark_cancelled(change.gateway, group_ids)
             report += batch_report
         if not refused or report.changed == changed_before:
             return report

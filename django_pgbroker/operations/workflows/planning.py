@@ -3,8 +3,8 @@
 from collections.abc import Generator, Iterator
 from contextlib import nullcontext
 from dataclasses import replace
-from secrets import token_hex
 from typing import Any, NamedTuple
+from uuid import uuid4
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ForeignDependency, InvalidOption
@@ -114,7 +114,7 @@ class Planner:
         (after, within, tenant), policy, own = place, read_failure_policy(on_failure), None
         inner = within if len(steps) == 1 else None
         if within is not None and inner is None and on_failure != "release":
-            spec = read_group(f"chain:{token_hex(16)}", tenant=tenant)._replace(is_chain=True)
+            spec = read_group(f"chain:{uuid4()}", tenant=tenant)._replace(is_chain=True)
             within = inner = own = self._add_group(spec, within)
         ends: tuple[Node, ...] = ()
         for number, step in enumerate(steps, 1):
@@ -136,7 +136,7 @@ class Planner:
             raise InvalidOption(
                 "A nested group() cannot set parent= because the enclosing group() is its parent. Remove parent=."
             )
-        spec = read_group(f"group:{token_hex(16)}" if step.name is None else step.name, **options)
+        spec = read_group(f"group:{uuid4()}" if step.name is None else step.name, **options)
         if given is not None and spec.parent_id is not None:
             check_same_database(self.plan.using, given)
             parent = self.plan.open_groups.setdefault(spec.parent_id, PlanGroup(given.name, id=spec.parent_id))

@@ -41,11 +41,14 @@ join around on not is_chain;
 
 
 -- name: find_additions
--- purpose: count the steps that a job has added, by their hashes
+-- purpose: count the steps that a job has added, by their hashes, except those that retention has deleted
 -- params:  id bigint
 -- returns: hash, count
 -- index:   job_dependency_parent
 select replace(addition::text, '-', ''), count(*)
-from pgbroker.job_dependency
-where depends_on_job_id = %(id)s::bigint and depends_on_job_id is not null and addition is not null
+from pgbroker.job_dependency as edge
+where depends_on_job_id = %(id)s::bigint
+  and depends_on_job_id is not null
+  and addition is not null
+  and {{ job_exists(edge.job_id) }}
 group by addition;

@@ -2,6 +2,7 @@
 
 import json
 import logging
+import threading
 import time
 from collections.abc import Awaitable, Callable, Mapping, MutableMapping
 from contextlib import nullcontext, suppress
@@ -85,6 +86,7 @@ class JobContext:
         self._make_step_store = make_step_store
         self._database = database
         self._worker_id = worker_id
+        self._thread = threading.get_ident()
         self._begun_at = time.monotonic()
         # For threads that the handler starts, which don't inherit context variables.
         self._secrets = active_secrets.get()
@@ -113,6 +115,7 @@ class JobContext:
     @cached_property
     def _step_store(self) -> StepStore:
         store = self._make_step_store(self._claim)
+        store.failures.thread = self._thread
         store.about, store.secrets = JobIdentity(*self.log_fields.values()), self._secrets
         return store
 
@@ -250,8 +253,8 @@ class JobContext:
     def step(self, name: str) -> Step:
         """Return a context manager for a step whose result is saved across retries and restarts.
 
-        A step that raises runs again in the next attempt, unless the handler goes on to another step, such as a refund
-        or a fallback. Later attempts then get the same exception without running the step.
+        A step that raises runs again in the next attempt, unless the handler catches that and starts another step, such
+        as a refund or a fallback. Later attempts then get the same exception without running the step.
 
         Inside `transaction.atomic()`, the step is saved only if the transaction commits. In an async handler, use
         `async with`.

@@ -1,13 +1,16 @@
-"""Decide when a step's failure has been handled: when the handler goes on to another step.
+"""Decide when a step's failure has been handled: when the handler has caught it and starts another step.
 
 That step may be a compensation, so later attempts must take the same path instead of running the failed step again.
+A failure in a task or thread that the handler started may not have been caught yet, and others go on regardless.
 """
 
 import asyncio
 import sys
 import threading
-from collections.abc import Awaitable, Callable
+import traceback
+from collections.abc import Awaitable, Callable, Iterator
 from contextvars import ContextVar
+from types import FrameType
 from typing import Any, NamedTuple
 
 type Task = asyncio.Task[Any]
@@ -27,7 +30,7 @@ async def run_as_handler(function: Callable[..., Awaitable[Any]], /, *args: Any,
 class _Failure(NamedTuple):
     error: BaseException
     runner: Task | int
-    #: The tasks that were running beside it, as in ``asyncio.gather()``. Their next steps are no reaction to it.
+    #: The tasks that were running beside it, as in ``asyncio.gather()``. They may not know of it.
     parallel: frozenset[Task]
 
 
@@ -36,6 +39,8 @@ class StepFailures:
 
     def __init__(self) -> None:
         self._unsaved: dict[str, _Failure] = {}
+        #: The thread of a sync handler.
+        self.thread = threading.get_ident()
 
     def add(self, name: str, error: BaseException) -> None:
         """Add a failure. It replaces those of the steps inside this step, which run again if this one does."""
@@ -43,7 +48,7 @@ class StepFailures:
         for inner, failure in list(self._unsaved.items()):
             if failure.runner == runner or failure.error is error:
                 self.remove(inner)
-        parallel = asyncio.all_tasks() - {runner, main} if main and not isinstance(runner, int) else ()
+        parallel = asyncio.all_tasks() - {runner, main} if not isinstance(runner, int) else ()
         self._unsaved[name] = _Failure(error, runner, frozenset(parallel))
 
     def remove(self, name: str) -> None:
@@ -53,8 +58,39 @@ class StepFailures:
         """Return the failures that the caller handles by starting another step."""
         if not self._unsaved:
             return {}
-        runner = None if sys.exception() else _find_runner()
-        return {name: each.error for name, each in list(self._unsaved.items()) if runner not in each.parallel}
+        return {name: each.error for name, each in list(self._unsaved.items()) if self._is_caught(each)}
+
+    def _is_caught(self, failure: _Failure) -> bool:
+        runner, main = _find_runner(), handler_task.get() or self.thread
+        if main in (runner, failure.runner) or _contains(sys.exception(), failure.error):
+            return True
+        # A thread pool reuses its threads, but a task that goes on has caught its own failure.
+        are_tasks = not (isinstance(runner, int) or isinstance(failure.runner, int))
+        if are_tasks and (runner is failure.runner or all(task.done() for task in failure.parallel)):
+            return True
+        # A traceback starts at the frame that the exception has reached.
+        reached = failure.error.__traceback__ and failure.error.__traceback__.tb_frame
+        return any(reached in _list_frames(each) for each in (main, *failure.parallel))
+
+
+def _contains(raised: BaseException | None, error: BaseException) -> bool:
+    found = [] if raised is None else [raised]
+    for each in found:
+        inner = (each.__cause__, each.__context__, *(each.exceptions if isinstance(each, BaseExceptionGroup) else ()))
+        found += [other for other in inner if other is not None and not any(other is known for known in found)]
+    return any(each is error for each in found)
+
+
+def _list_frames(runner: Task | int) -> Iterator[FrameType]:
+    """Yield the frames in which a thread or a task is waiting."""
+    if isinstance(runner, int):
+        if innermost := sys._current_frames().get(runner):
+            yield from (frame for frame, _ in traceback.walk_stack(innermost))
+        return
+    coroutine: Any = runner.get_coro()
+    while frame := getattr(coroutine, "cr_frame", None):
+        yield frame
+        coroutine = coroutine.cr_await
 
 
 def _find_runner() -> Task | int:

@@ -81,7 +81,7 @@ class StepStore:
         self._is_read = False
         #: The steps that were entered in this attempt.
         self._entered: set[str] = set()
-        self._failures = StepFailures()
+        self.failures = StepFailures()
 
     def read(self) -> None:
         if not self._is_read:
@@ -130,7 +130,7 @@ class StepStore:
         if name in self._entered:
             raise InvalidOption(f"Step {name!r} was already entered in this attempt. Give each step a unique name.")
         self._entered.add(name)
-        self._failures.remove(name)
+        self.failures.remove(name)
         return name not in self._known
 
     def forget(self, name: str) -> None:
@@ -141,18 +141,18 @@ class StepStore:
         """Remember that a new step has raised, in case the handler goes on to another step."""
         self.forget(name)
         if not (self._is_atomic or isinstance(error, JobStopped)):
-            self._failures.add(name, error)
+            self.failures.add(name, error)
 
     def find_handled(self) -> dict[str, BaseException]:
         """Return the failures to save before a new step starts. Call this in that step's task."""
-        return self._failures.find_handled()
+        return self.failures.find_handled()
 
     def begin(self, name: str, handled: Mapping[str, BaseException]) -> None:
         """Prepare to run a new step: save the ``handled`` failures, or raise the step's own from an earlier attempt."""
         try:
             for failed, error in handled.items():
                 if self._save_failure(name_failure(failed), error):
-                    self._failures.remove(failed)
+                    self.failures.remove(failed)
             if name_failure(name) in self._known:
                 error = restore_error(require(self.recall(name_failure(name))))
                 error.add_note(
