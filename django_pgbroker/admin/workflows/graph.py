@@ -13,10 +13,11 @@ from django.utils.translation import gettext_lazy, ngettext
 
 from django_pgbroker.admin.access import Viewer
 from django_pgbroker.admin.display import shorten
-from django_pgbroker.admin.workflows.graph_layout import GENERATED_NAME, NODE_WIDTH, collapse, lay_out_rows
+from django_pgbroker.admin.workflows.graph_layout import NODE_WIDTH, collapse, lay_out_rows
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback
 from django_pgbroker.domain.workflows.graph import EdgeStatus, Graph, Link, Node, NodeKind
+from django_pgbroker.domain.workflows.plan import GENERATED_NAME
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobType, RunGroup, Signal
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.workflows.graph_sample import sample_graph

@@ -69,8 +69,8 @@ class StepFailures:
         if are_tasks and (runner is failure.runner or all(task.done() for task in failure.parallel)):
             return True
         # A traceback starts at the frame that the exception has reached.
-        reached = failure.error.__traceback__ and failure.error.__traceback__.tb_frame
-        return any(reached in _list_frames(each) for each in (main, *failure.parallel))
+        reached = getattr(failure.error.__traceback__, "tb_frame", None)
+        return any(frame is reached for each in (main, *failure.parallel) for frame in _list_frames(each))
 
 
 def _contains(raised: BaseException | None, error: BaseException) -> bool:
