@@ -2,7 +2,14 @@
 
 from collections.abc import Mapping
 from contextlib import suppress
-from smtplib import SMTP, SMTPRecipientsRefused, SMTPResponseException
+from smtplib import (
+    SMTP,
+    SMTPAuthenticationError,
+    SMTPDataError,
+    SMTPRecipientsRefused,
+    SMTPResponseException,
+    SMTPSenderRefused,
+)
 from typing import Any
 
 from django.conf import settings
@@ -10,7 +17,7 @@ from django.core import mail
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.arguments import Encrypted
-from django_pgbroker.domain.directives import Discard
+from django_pgbroker.domain.directives import Discard, Retry
 from django_pgbroker.domain.errors import InvalidArguments
 from django_pgbroker.domain.names import MAIL_JOB_TYPE
 from django_pgbroker.domain.payload import DEFAULT_LIMIT_BYTES
@@ -20,6 +27,11 @@ from django_pgbroker.registry import JobType, registry
 
 #: For a backend without a timeout, such as SMTP by default. A job's timeout can't interrupt a blocked socket.
 SOCKET_TIMEOUT_SECONDS = 60.0
+
+_LOGIN_REQUIRED = 530
+# These don't quote the username, because some providers use an API key for it.
+_REFUSED_LOGIN = "The mail server refused the login. Check the username and password in your email settings."
+_MISSING_LOGIN = "The mail server requires a login or TLS. Add them to your email settings."
 
 
 def declare_job_type() -> None:
@@ -45,8 +57,13 @@ def deliver(
         if refused := _send(_create_backend(mailer), message):
             ctx.save_cursor(list(refused))
             raise SMTPRecipientsRefused(refused)
-    except (SMTPRecipientsRefused, SMTPResponseException) as error:
-        if all(code >= 500 for code in _list_codes(error)):
+    except SMTPAuthenticationError as error:
+        raise Retry(reason=_REFUSED_LOGIN) from error
+    except (SMTPSenderRefused, SMTPRecipientsRefused, SMTPDataError) as error:  # Other errors concern the connection.
+        codes = _list_codes(error)
+        if _LOGIN_REQUIRED in codes:
+            raise Retry(reason=_MISSING_LOGIN) from error
+        if all(code >= 500 for code in codes):
             raise Discard("The mail server rejected the message permanently.") from error
         raise
 

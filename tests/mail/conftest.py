@@ -27,6 +27,7 @@ class Server:
         self.received, self.attempts, self.logins = [], [], []
         #: The replies to the next messages, and to recipients.
         self.replies, self.refused = [], {}
+        self.accepts_login = True
         self.is_responding = threading.Event()
         self.is_responding.set()
 
@@ -40,7 +41,7 @@ class Server:
 
     def authenticate(self, server, session, envelope, mechanism, data):
         self.logins.append((data.login.decode(), data.password.decode()))
-        return AuthResult(success=True)
+        return AuthResult(success=self.accepts_login, handled=False)
 
     async def handle_RCPT(self, server, session, envelope, address, options):  # noqa: N802
         await asyncio.to_thread(self.is_responding.wait, 60)

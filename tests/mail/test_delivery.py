@@ -21,7 +21,7 @@ from django_pgbroker import ConfigurationError, PayloadTooLarge, redrive_jobs, t
 from django_pgbroker.conf import read_settings
 from django_pgbroker.domain.names import MAIL_BACKEND
 from django_pgbroker.mail import EmailBackend, delivery
-from django_pgbroker.models import ArchivedJob, Job
+from django_pgbroker.models import ArchivedJob, Execution, Job
 from django_pgbroker.testing import freeze_clock, run_jobs
 from tests.mail.conftest import SMTP
 
@@ -74,13 +74,29 @@ def test_a_retry_sends_only_the_failed_message(server, clock):
     assert server.recipients == [["a@example.com"], ["b@example.com"]]
 
 
-@pytest.mark.parametrize(("reply", "state"), [("451 Try later", "scheduled"), ("554 Spam", "dead")])
+@pytest.mark.parametrize(
+    ("reply", "state"), [("451 Later", "scheduled"), ("530 Log in", "scheduled"), ("554 Spam", "dead")]
+)
 @pytest.mark.parametrize("is_about_recipient", [False, True])
 def test_only_a_permanent_rejection_is_a_dead_letter(server, reply, state, is_about_recipient):
     server.replies, server.refused = ([], {"ada@example.com": reply}) if is_about_recipient else ([reply], {})
     send(fail_silently=True)
 
     assert attempt() == [state]
+
+
+@pytest.mark.parametrize("use_backend", ["EMAIL_BACKEND"], indirect=True)
+def test_a_refused_login_is_retried(settings, server, clock):
+    settings.EMAIL_HOST_USER, settings.EMAIL_HOST_PASSWORD = "shop", "s3cret"
+    server.accepts_login = False
+    send()
+    assert attempt() == ["scheduled"]
+    assert "login" in Execution.objects.get().error_message
+
+    server.accepts_login = True
+    clock.advance(5)
+
+    assert (attempt(), len(server.received)) == (["completed"], 1)
 
 
 def test_recipients_that_were_refused_get_the_message_later_and_the_others_once(server, clock):
@@ -260,6 +276,25 @@ def test_error_mail_and_alerts_need_no_worker_and_no_commit(settings, server, rf
 
     assert server.recipients == [["admin@example.com"], ["manager@example.com"], ["oncall@example.com"]]
     assert Job.objects.count() == 1
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {},
+        {"subject": "Paid"},
+        {"from_email": "shop@example.com"},
+        {"to": ["ada@example.com"]},
+        {"bcc": ["a@b.example"]},
+    ],
+)
+def test_only_mail_with_all_the_fields_of_mail_admins_is_sent_directly(settings, server, change):
+    settings.ADMINS = [("Ops", "ops@example.com")] if django.VERSION < (6,) else ["ops@example.com"]
+    fields = {"subject": "[Django] Paid", "from_email": settings.SERVER_EMAIL, "to": ["ops@example.com"]}
+
+    mail.EmailMessage(**fields | change).send()
+
+    assert (len(server.received), Job.objects.count()) == ((0, 1) if change else (1, 0))
 
 
 def test_async_code_can_send_mail_for_its_tenant(settings, server):
