@@ -101,6 +101,13 @@ def send_lock_outcomes(gateway: Gateway, results: Sequence[AttemptResult], omitt
         gateway.send("omit_history")
 
 
+def send_empty_forwarding_jobs(gateway: Gateway, results: Sequence[AttemptResult], job_types: Collection[str]) -> None:
+    """Delete the content of the jobs that have forwarded one of ``job_types``. Call ``send_lock_outcomes()`` first."""
+    if rows := sorted((each.job_id, each.lease_token) for each in results if each.next_state is JobState.COMPLETED):
+        ids, tokens = map(array_of_integers, zip(*rows, strict=True))
+        gateway.send("empty_forwarding_jobs", {"ids": ids, "tokens": tokens, "job_types": array_of_texts(job_types)})
+
+
 def read_ack_report(*cursors: psycopg.Cursor[Any]) -> AckReport:
     return read_acknowledged(*cursors)[0]
 

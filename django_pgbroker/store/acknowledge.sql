@@ -377,6 +377,21 @@ from locked
 where case when is_plain then (select pg_try_advisory_xact_lock_shared(%(hold_lock)s::bigint)) end;
 
 
+-- name: empty_forwarding_jobs
+-- purpose: delete the arguments and headers of completed forwarding jobs, if their real jobs have keep="failures" or "none"
+-- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[]; job_types text[] (the real types)
+-- locks:   the payloads of the jobs that lock_outcomes holds
+-- index:   job_running, job_payload_pkey
+-- The rows stay, because handles find the real jobs through them.
+update pgbroker.job_payload
+set arguments = '{}',
+    headers = jsonb_build_object('pgbroker.forward', jsonb_build_object(
+        'id', headers -> 'pgbroker.forward' -> 'id', 'job_type', headers -> 'pgbroker.forward' -> 'job_type', 'is_emptied', true
+    ))
+where job_id = any (array(select id from pgbroker.job where {{ can_acknowledge }}))
+  and headers -> 'pgbroker.forward' ->> 'job_type' = any (%(job_types)s::text[]);
+
+
 -- name: omit_history
 -- purpose: pass the jobs from lock_outcomes that need no history to acknowledge_jobs, and delete their tags
 --          and logs

@@ -17,6 +17,7 @@ from django_pgbroker.store.acknowledge import (
     read_acknowledged,
     send_acknowledge_jobs,
     send_acknowledge_successes,
+    send_empty_forwarding_jobs,
     send_lock_outcomes,
 )
 from django_pgbroker.store.atomic_jobs import send_count_completed_jobs
@@ -277,8 +278,12 @@ def _send_outcomes(
     pieces = session.transfers.upload(gateway, results)
     successes, others = _split_successes(results) if is_optimistic and not pieces else ((), results)
     timeouts, unstarted = list_retried_timeouts(others), list_refundable(others)
-    if results and (omitting or reports or timeouts or unstarted):
+    emptied = session.directory.forwarded_without_history
+    forwarded = [each for each in results if each.result] if emptied else []  # A forwarding job returns the new ID.
+    if results and (omitting or reports or timeouts or unstarted or forwarded):
         send_lock_outcomes(gateway, results, omitting)
+    if forwarded:
+        send_empty_forwarding_jobs(gateway, forwarded, emptied)
     progressed = send_record_progress(gateway, reports, escape) if reports else None
     if timeouts:
         send_record_timeouts(gateway, timeouts)

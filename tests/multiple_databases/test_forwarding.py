@@ -440,3 +440,41 @@ def test_a_forwarded_creator_that_looks_like_a_job_is_plain_text(declare, forwar
     forward()
 
     assert (live("default"), live("jobs")) == ([], ["tests.poll"])
+
+
+@pytest.mark.parametrize("keep", ["all", "failures", "none"])
+@pytest.mark.parametrize("in_worker", [True, False])
+def test_a_forwarding_job_keeps_no_more_than_its_job(declare, forward, keep, in_worker):
+    job = declare("tests.note", queue="reports", keep=keep)(lambda text: None)
+    with transaction.atomic():
+        handle = job.enqueue("private")
+
+    forward() if in_worker else run_jobs("pgbroker.forward.jobs")
+
+    assert ("private" in str(list(ArchivedJob.objects.values()))) == (keep == "all")
+    assert JobPayload.objects.using("jobs").get().arguments == {"text": "private"}
+    assert handle.status() is JobState.PENDING
+    handle.cancel()
+    assert handle.status() is JobState.CANCELLED
+
+
+def test_an_emptied_forwarding_job_creates_no_job_without_arguments(declare, monkeypatch):
+    job = declare("tests.note", queue="reports", keep="failures")(lambda text="": None)
+    with transaction.atomic():
+        job.enqueue("private")
+    store = forwarder._store
+
+    def store_and_cancel(jobs):
+        store(jobs)
+        with connection.cursor() as cursor:
+            cursor.execute("update pgbroker.job set cancel_requested_at = now()")
+
+    monkeypatch.setattr(forwarder, "_store", store_and_cancel)
+    run_jobs("pgbroker.forward.jobs")
+    Job.objects.using("jobs")._raw_delete("jobs")
+
+    broker.redrive_jobs(broker.JobFilter(states=("cancelled",)), actor="ops")
+    run_jobs(raise_errors=False)
+
+    assert "already forwarded" in ArchivedJob.objects.get(state=JobState.DEAD).reason
+    assert not Job.objects.using("jobs").exists()

@@ -4,6 +4,7 @@ from django.core import mail
 from django.db import transaction
 
 from django_pgbroker.mail import EmailBackend
+from django_pgbroker.models import ArchivedJob
 from tests.multiple_databases.conftest import MAPPED
 
 
@@ -19,3 +20,4 @@ def test_a_message_is_forwarded_after_the_commit(settings, mailoutbox, run_until
     run_until_empty("reports", database="jobs")
 
     assert [each.subject for each in mailoutbox] == ["committed"]
+    assert "committed" not in str(list(ArchivedJob.objects.values()))

@@ -16,7 +16,7 @@ HOT_PATH = [
     "insert_job", "insert_jobs", "claim_jobs", "renew_leases", "acknowledge_jobs", "release_dependents",
     "promote_jobs", "expire_jobs", "find_expired_leases", "find_overdue_jobs", "find_recorded_claims", "find_job",
     "record_progress", "record_step", "find_steps", "lock_outcomes", "prefetch_jobs", "acknowledge_successes",
-    "save_logs", "record_starts",
+    "save_logs", "record_starts", "empty_forwarding_jobs",
 ]  # fmt: skip
 
 JOBS = 50_000

@@ -180,6 +180,7 @@ def make_params(tables: Tables, held: list[ClaimedJob], done: list[ClaimedJob]) 
             "succeeded": array_of_booleans(True for _ in each),
         },
         "omit_history": {},
+        "empty_forwarding_jobs": {"ids": ids, "tokens": tokens, "job_types": array_of_texts(["tests.job"])},
         "release_dependents": {"ids": array_of_integers(sorted(claim.id for claim in done)), "most": 2_000},
         "renew_leases": {
             "ids": ids, "tokens": tokens, "begun": array_of_booleans(True for _ in each), "lease_seconds": 60.0,

@@ -9,7 +9,7 @@ from django.db import InterfaceError, OperationalError
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.conf.declarations import MAX_ATTEMPTS, MAX_SNOOZES
-from django_pgbroker.domain.directives import Snooze
+from django_pgbroker.domain.directives import Discard, Snooze
 from django_pgbroker.domain.errors import (
     DuplicateJob,
     IdempotencyKeyReused,
@@ -59,6 +59,8 @@ def _forward(target: str, chunk: Sequence[Any]) -> None:
         claim, enqueued_at = item.claim, cache(partial(_read_enqueue_time, item))
         try:
             envelope, arguments = read_envelope(claim.headers), read_payload(claim.arguments)
+            if envelope.get("is_emptied"):
+                raise Discard("The job was already forwarded, and its arguments were not kept. Enqueue a new one.")
             jobs[item] = with_result_id(unwrap(envelope, arguments, claim.tenant_name, target, enqueued_at), item.id)
         except Exception as error:
             item.fail(error)

@@ -11,11 +11,12 @@ from django.db import DEFAULT_DB_ALIAS
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf.declarations import MAX_TIMEOUT_SECONDS
+from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.stops import Stop
-from django_pgbroker.registry import JobType
+from django_pgbroker.registry import JobType, registry
 
 
 class JobLink(Protocol):
@@ -149,6 +150,13 @@ class Directory:
     def omitting_successes(self) -> list[int]:
         """The IDs of the job types with ``keep="failures"`` or ``keep="none"``."""
         return [type_id for type_id, job_type in self.job_types.items() if job_type.keep != "all"]
+
+    @cached_property
+    def forwarded_without_history(self) -> list[str]:
+        """The names of such job types, whichever worker runs them, if this one forwards jobs to other databases."""
+        if not any(forwarding_target(each.name) for each in self.job_types.values()):
+            return []
+        return [name for each in registry.all() if each.keep != "all" for name in each.names]
 
     @cached_property
     def chunks(self) -> dict[int, int]:
