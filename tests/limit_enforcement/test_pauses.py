@@ -167,3 +167,21 @@ def test_a_pause_only_ever_postpones_the_probes_of_a_breaker(declare, connect, a
     assert pause(7) == 7
     gateway.connection.execute("update pgbroker.breaker set probes_at = null")
     assert pause(7) is None
+
+
+@pytest.mark.parametrize("max_attempts", [1, 2])
+@pytest.mark.parametrize("is_chunk", [False, True])
+def test_a_worker_pauses_the_limit_on_any_attempt_and_for_one_job_of_a_chunk(declare, start, max_attempts, is_chunk):
+    def ask():
+        raise Throttled(300)
+
+    def ask_many(jobs):
+        jobs[-1].fail(Throttled(300))
+
+    options = {"chunk": 2, "chunk_wait": 60, "arguments": dict} if is_chunk else {}
+    limit = RateLimit(1, per=60, pause_on_retry_after=True)
+    job = declare(rate_limit=limit, max_attempts=max_attempts, **options)(ask_many if is_chunk else ask)
+    job.enqueue_many([{}] * 2)
+    start()
+
+    wait_until(LimitKey.objects.filter(paused_until__isnull=False).exists, "the limit is paused")
