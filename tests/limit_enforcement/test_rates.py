@@ -291,3 +291,55 @@ def test_a_job_that_has_started_has_used_its_token(declare, connect, at, outcome
     worker.finish(*worker.poll(), outcome=outcome, state=JobState.PENDING)
 
     assert worker.claim() == []
+
+
+def test_cheap_jobs_behind_a_costly_one_are_woken_together(declare, connect, at):
+    job = declare(rate_limit=RateLimit(1000, per=1, burst=1000, cost="{count}"))(call)
+    worker = connect()
+    job.enqueue_many([{"count": count} for count in (1000, 1000, *[10] * 50)])
+    worker.claim(100)
+    at(1.1)
+    assert arguments_of(worker.poll(100), "count")[0] == 1000
+
+    at(1.7)
+
+    assert len(worker.poll(100)) > 10
+
+
+@pytest.mark.parametrize("costs", [[800], [10] * 9 + [8000]])
+def test_slow_polls_use_the_budget_of_a_long_period_and_never_exceed_it(declare, connect, at, costs):
+    job = declare(rate_limit=RateLimit(300_000, per=10, cost="{count}"))(call)
+    worker = connect()
+    job.enqueue_many([{"count": count} for count in costs * (600 // len(costs))])
+    worker.claim(100)
+
+    used = []
+    for step in range(1, 81):
+        at(step * 0.15)
+        used.append(sum(arguments_of(worker.poll(100), "count")))
+
+    periods = [sum(used[first : first + 67]) for first in range(14)]
+    assert min(periods) >= 300_000 * 0.9
+    assert max(periods) <= 300_000 + max(costs)
+
+
+def test_an_idle_bucket_has_nothing_to_catch_up(declare, connect, at):
+    job = declare(rate_limit=RateLimit(1200, per=60))(call)
+    worker = connect()
+    job.enqueue_many([{}] * 10)
+    assert len(worker.claim()) == 1
+
+    at(60)
+
+    assert len(worker.claim()) == 1
+
+
+def test_a_queue_catches_up_after_a_late_poll(declare, connect, at, settings):
+    settings.PGBROKER = {"QUEUES": {"default": {"rate_limit": RateLimit(1200, per=60)}}}
+    declare()(call).enqueue_many([{}] * 10)
+    worker = connect()
+    worker.claim()
+
+    at(0.2)
+
+    assert len(worker.claim()) == 4

@@ -3,7 +3,14 @@
 
 -- fragment: assumed_cost
 -- A guess at the cost of each job that is parked on the row "limit_key".
-greatest(mean_cost, next_cost, 0.001)
+greatest(coalesce(mean_cost, next_cost), 0.001)
+
+
+-- fragment: catch_up_seconds
+-- How late a poll may be without losing tokens of the row "job_limit", besides the time that its burst takes to refill.
+-- Behind a transaction pooler, which plans every statement anew, or under load, a poll cycle can take over 100 ms. So a
+-- bucket lasts for 250 ms, unless that costs more than 2% of the period.
+greatest(least(0.25 - job_limit.burst * job_limit.per_seconds / job_limit.maximum, 0.02 * job_limit.per_seconds), 0.02)
 
 
 -- fragment: find_key
@@ -91,7 +98,7 @@ hashtextextended(($1)::text || ':' || ($2)::text || ':' || ($3), 0) & 9223372036
 -- The usage of the keys in the bigint[] $1 that match the condition $2. A key whose limit was removed has unlimited room.
 -- kind is 0 for a sequence. room is the number of free slots or tokens, and burst the most tokens that a job waits for.
 -- A bucket holds 20 ms of tokens beyond its burst, so that a late poll loses none, and the period is 20 ms longer to pay
--- for them. abs() keeps a clock that was set back from freezing the bucket.
+-- for them. While it is in use, that time is catch_up_seconds. abs() keeps a clock that was set back from freezing it.
 -- A paused key has no room, even for a job that costs nothing, and its bucket starts again with one token.
 -- A chunk's key has room for one job whenever gather_chunk should look at it again.
 -- parked_from is a lower bound for parked_jobs, and oldest_id is the lowest ID in a sequence.
@@ -103,7 +110,10 @@ select
         when limit_id is null then 1 - cardinality(running.job_ids)
         when job_limit.kind = {{ limit.concurrency }} then job_limit.maximum - cardinality(running.job_ids)
         when job_limit.kind = {{ limit.rate }} then least(
-            job_limit.burst + bucket.rate * 0.02,
+            job_limit.burst + bucket.rate * case
+                when tokens is not null and used_at > pgbroker.clock() - interval '1 second' then {{ catch_up_seconds }}
+                else 0.02
+            end,
             tokens + bucket.rate * abs(date_part('epoch', pgbroker.clock() - used_at))
         )
         when limit_id < 0 then ((wake_at > pgbroker.clock() or {{ has_parked_leader }}) is not true)::int
@@ -224,8 +234,8 @@ order by claim_order, id
 
 
 -- fragment: refill_rate
--- The tokens per second of the row "job_limit". key_usage explains the 20 ms.
-job_limit.maximum / (job_limit.per_seconds + 0.02)
+-- The tokens per second of the row "job_limit". key_usage explains the longer period.
+job_limit.maximum / (job_limit.per_seconds + {{ catch_up_seconds }})
 
 
 -- fragment: running_jobs

@@ -75,6 +75,8 @@ from (
 -- Any other job stays pending. That includes a job behind its queue's own limit, which delays nothing that could run.
 -- The keys that are passed on to wake_parked_jobs need a timer, or have room that a job could not use.
 -- The jobs of a chunk from gather_chunk are leased with its first job, which stands for them on its keys.
+-- A job that is woken too early is parked again, but tokens that wait for a later poll overflow the bucket. So the guesses
+-- about parked jobs are low: mean_cost is a moving harmonic mean, and a job's price stays in next_cost only while it waits.
 with held as materialized (
     select usage.*, first.claim_order as first_parked_order, first.id as first_parked_id
     from (
@@ -91,7 +93,7 @@ chunk as materialized (
 ),
 wanted as materialized (
     select
-        needed.*, kind, scope, room, job_ids, next_cost, row_version, parked_from, oldest_id, is_chunk, paused_until,
+        needed.*, kind, scope, room, job_ids, row_version, parked_from, oldest_id, is_chunk, paused_until,
         held.id is not null as is_held, least(cost, burst) as price,
         case
             when is_sequence then job_id > head_id
@@ -159,7 +161,9 @@ parked as (
 ),
 saved as (
     update pgbroker.limit_key
-    set job_ids = changed.job_ids, tokens = changed.tokens, next_cost = changed.next_cost, mean_cost = changed.mean_cost,
+    set job_ids = changed.job_ids, tokens = changed.tokens,
+        next_cost = coalesce(refused_price, case when admitted_price is not null then least(admitted_price, mean_cost) end, next_cost),
+        mean_cost = 2 / (jobs_per_token + coalesce(1 / nullif(mean_cost, 0), jobs_per_token)),
         used_at = pgbroker.clock(),
         parked_from = least(
             case when changed.parked_from < 'infinity' then (
@@ -182,10 +186,11 @@ saved as (
             key_id, row_version, parked_from, oldest_id,
             job_ids || array_agg(job_id) filter (where is_admitted and kind <> {{ limit.rate }}) as job_ids,
             case when kind = {{ limit.rate }} then room_left end as tokens,
-            case when is_chunk then 1 else avg(cost) end as mean_cost,
-            coalesce((min(array[position, price]) filter (where not is_admitted and not is_out_of_turn))[2], next_cost) as next_cost
+            case when is_chunk then 1 else avg(1 / greatest(cost, 0.001)) end as jobs_per_token,
+            (min(array[position, price]) filter (where not is_admitted and not is_out_of_turn))[2] as refused_price,
+            min(price) filter (where is_admitted) as admitted_price
         from decided
-        group by key_id, row_version, parked_from, oldest_id, kind, is_chunk, job_ids, room_left, next_cost
+        group by key_id, row_version, parked_from, oldest_id, kind, is_chunk, job_ids, room_left
     ) as changed
     where limit_key.ctid = changed.row_version
 ),

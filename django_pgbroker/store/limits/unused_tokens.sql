@@ -22,7 +22,7 @@ unused as (
     from ({{ job_keys((select ids from released)) }}) as paid
     cross join lateral (select * from pgbroker.job_limit where job_limit.id = limit_id offset 0) as job_limit
     where kind = {{ limit.rate }} and (overridden_at > (select times from released)[position]) is not true
-    group by key_id, maximum, per_seconds
+    group by key_id, maximum, per_seconds, burst
 )
 select set_config('pgbroker.unused_keys', coalesce(array_agg(key_id order by key_id), '{}')::text, true)
     || set_config('pgbroker.unused_tokens', coalesce(array_agg(tokens order by key_id), '{}')::text, true) is null
