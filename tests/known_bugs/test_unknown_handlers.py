@@ -120,6 +120,7 @@ ALLOWED_USES = {
     "models/tenant_filter.py": {"compile"},  # the same
     "operations/queries/argument_search.py": {"compile"},  # the same
     "outbox/protocols.py": {"import_string"},  # a class of the package
+    "mail/backend.py": {"import_string"},  # an email backend in the settings
     "contrib/celery/app.py": {"import_module"},  # the Celery app in CELERY_APP or next to the settings
     "contrib/celery/checks.py": {"import_module"},  # the Celery app next to the settings
     "contrib/celery/consumer/link.py": {"pickle"},  # over a socket between a Celery worker and its sidecar
