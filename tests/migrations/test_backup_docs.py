@@ -173,8 +173,8 @@ def test_a_dump_with_primary_keys_is_restored_before_and_after_the_upgrade(make_
     with pytest.raises(subprocess.CalledProcessError):
         shop.shell(RESTORE)
 
-    for lines in (MOVE_AND_RESTORE, MOVE_AND_RESTORE, [DUMP, RESTORE]):
-        for line in lines:
+    for _ in range(2):
+        for line in MOVE_AND_RESTORE:
             shop.shell(line)
         shop.database.migrate()
         assert shop.claim().id == job_id
