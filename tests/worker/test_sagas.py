@@ -17,6 +17,7 @@ from django.db import connection, transaction
 import django_pgbroker as broker
 from django_pgbroker import Cancel, Constant, Discard, JobState, job
 from django_pgbroker.domain.errors import ResultNotStored
+from django_pgbroker.domain.failures.stand_ins import make_stand_in
 from django_pgbroker.inline.memory import forget_all
 from django_pgbroker.models import JobStep
 from django_pgbroker.registry import registry
@@ -349,6 +350,26 @@ def test_a_retry_finishes_the_refund_after_an_http_error(run, shop, library):
 
     shop.failing = ["refund"]
     assert (run(saga), shop.done) == (JobState.DEAD, ["refund"])
+
+
+@pytest.mark.parametrize("is_exported", [True, False])
+def test_a_retry_gets_the_real_class_although_the_log_has_copied_it(shop, is_exported):
+    error = ShippingError(code=503) if is_exported else type("LocalError", (Exception,), {})()
+
+    @job("test.order", max_attempts=3, retry=Constant(0))
+    def order(ctx, password):
+        try:
+            with ctx.step("ship"):
+                raise error
+        except type(error):
+            shop.step(ctx, "refund")
+
+    shop.failing = ["refund"]
+    make_stand_in(error, Exception)
+    look_alike = is_exported and type("ShippingError", (Exception,), {})
+    handle = order.enqueue(password="correct horse")
+    run_quietly()
+    assert (handle.status(), shop.done) == (JobState.COMPLETED, ["refund"]), look_alike
 
 
 def test_a_redrive_finishes_the_refund_and_only_force_ships(shop):

@@ -1,5 +1,6 @@
 """Convert a failed step's exception to a value that can be saved, and back, without pickling or importing anything."""
 
+import sys
 from asyncio import CancelledError
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -82,8 +83,16 @@ def restore_error(saved: Mapping[str, Any]) -> BaseException:
 
 
 def _find_loaded_classes() -> dict[str, type[BaseException]]:
-    """Include the classes that no module exports, such as botocore's. Of those with the same name, the newest wins."""
+    """Include the classes that no module exports, such as botocore's.
+
+    Of those with the same name, the exported one wins, and then the newest. Logging and Celery create look-alikes.
+    """
     classes = [BaseException]
     for kind in classes:
         classes += type.__subclasses__(kind)
-    return {name_class(kind): kind for kind in classes}
+    return {name_class(kind): kind for kind in sorted(classes, key=_is_exported) if "is_stand_in" not in vars(kind)}
+
+
+def _is_exported(kind: type) -> bool:
+    module = sys.modules.get(str(kind.__module__))
+    return getattr(module, "__dict__", {}).get(kind.__name__) is kind

@@ -55,7 +55,7 @@ def _name(error: BaseException) -> tuple[str, str]:
 @lru_cache(maxsize=256)
 def _make_class(base: type, module: str, name: str, *, is_group: bool = False) -> type[Exception]:
     bases = (ExceptionGroup, base) if is_group else (base,)
-    return type(name.rpartition(".")[2], bases, {"__module__": module, "__qualname__": name})
+    return type(name.rpartition(".")[2], bases, {"__module__": module, "__qualname__": name, "is_stand_in": True})
 
 
 def without_variables(traceback: TracebackType | None) -> TracebackType | None:

@@ -8,7 +8,7 @@ import asyncio
 import sys
 import threading
 import traceback
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Iterator
 from contextvars import ContextVar
 from types import FrameType
 from typing import Any, NamedTuple
@@ -17,14 +17,6 @@ type Task = asyncio.Task[Any]
 
 #: The task that runs an async handler, as opposed to those that the handler starts.
 handler_task: ContextVar[Task | None] = ContextVar("pgbroker_handler_task", default=None)
-
-
-async def run_as_handler(function: Callable[..., Awaitable[Any]], /, *args: Any, **options: Any) -> Any:
-    token = handler_task.set(asyncio.current_task())
-    try:
-        return await function(*args, **options)
-    finally:
-        handler_task.reset(token)
 
 
 class _Failure(NamedTuple):
