@@ -296,9 +296,9 @@ first_in_line as materialized (
     from held
     cross join lateral (
         select locked.id
-        from jsonb_array_elements(line) as next (entry)
+        from (select (entry ->> 0)::bigint as id from jsonb_array_elements(line) as next (entry) offset 0) as next
         cross join lateral (
-            select id from (select id, parked_on from pgbroker.job where job.id = (entry ->> 0)::bigint offset 0 for no key update skip locked) as job
+            select id from (select id, parked_on from pgbroker.job where job.id = next.id offset 0 for no key update skip locked) as job
             where parked_on = held.id
         ) as locked
         limit held.jobs

@@ -27,10 +27,12 @@ with recursive resumed (source, node) as (
     union
     select resumed.node, next.node
     from resumed
+    -- Under row-level security, an index can't evaluate a negation.
+    cross join lateral (select -resumed.node as group_id offset 0) as own
     cross join lateral (
         (select -run_group_id from pgbroker.archived_job where resumed.node > 0 and id = resumed.node offset 0)
         union all
-        (select -parent_id from pgbroker.run_group where resumed.node < 0 and id = -resumed.node offset 0)
+        (select -parent_id from pgbroker.run_group where resumed.node < 0 and id = own.group_id offset 0)
         union all
         (
             select case when failed_at is not null and on_failure = {{ on_failure.cancel }} then job_id end
@@ -46,7 +48,7 @@ with recursive resumed (source, node) as (
                 then job_id
             end
             from pgbroker.job_dependency
-            where resumed.node < 0 and depends_on_group_id = -resumed.node and depends_on_group_id is not null
+            where resumed.node < 0 and depends_on_group_id = own.group_id and depends_on_group_id is not null
             offset 0
         )
     ) as next (node)
@@ -55,10 +57,11 @@ with recursive resumed (source, node) as (
 select source, node, node < 0 and exists (
     select
     from pgbroker.job_dependency
-    where depends_on_group_id = -node and depends_on_group_id is not null and callback = {{ callback.failed }}
+    where depends_on_group_id = own.group_id and depends_on_group_id is not null and callback = {{ callback.failed }}
     offset 0
 )
-from resumed;
+from resumed
+cross join lateral (select -node as group_id offset 0) as own;
 
 
 -- name: lock_resumed_groups

@@ -11,7 +11,7 @@ from tests.fixtures.server import embedded_binaries
 CURRENT = """
 django_pgbroker pytest_pgbroker tests/compatibility tests/fixtures tests/maintenance/connections.py
 tests/worker/workers.py tests/celery_recording/conftest.py tests/database_configurations/project/__main__.py
-tests/management/commands.py
+tests/management/commands.py tests/operations/conftest.py
 """
 
 #: These test the repository, the schema, removed second names or internals, even where they import nothing private.
