@@ -58,7 +58,7 @@ def test_a_dead_letter_is_redriven(page: Page):
     two = factories.ArchivedJobFactory(dead=True)
     page.goto(f"deadletter/{two.pk}/change/")
     press(page, "redrive")
-    page.locator(".pgb-ask").get_by_role("checkbox").check()
+    page.locator(".pgb-ask").get_by_role("checkbox", name="one more attempt").check()
     confirm(page)
     expect_message(page, two.pk)
 

@@ -186,4 +186,7 @@ DIFFERENCES = {
         "worker/test_taken_arguments.py::test_a_value_that_is_made_from_another_argument_is_supplied",
         "worker/test_taken_arguments.py::test_an_argument_that_may_have_a_default_has_a_position_if_the_call_needs_it",
     ],
+    "A run group's running members were cancelled in one batch with the waiting ones, which they can keep locked.": [
+        "operations/test_group_actions.py::test_cancel_seals_group_cancels_waiting_jobs_and_flags_running_jobs",
+    ],
 }
