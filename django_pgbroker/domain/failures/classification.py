@@ -36,10 +36,11 @@ def is_named(kind: type, name: ErrorName) -> bool:
     """
     if not isinstance(name, str):
         return name is kind
-    return name_class(kind) == name or _find_loaded(name) is kind
+    return name_class(kind) == name or find_loaded(name) is kind
 
 
-def _find_loaded(name: str) -> object:
+def find_loaded(name: str) -> object:
+    """Return the object at a dotted path, or ``None``, without importing anything."""
     parts = name.split(".")
     for length in range(len(parts) - 1, 0, -1):
         found: Any = sys.modules.get(".".join(parts[:length]))

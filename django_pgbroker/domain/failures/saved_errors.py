@@ -1,13 +1,12 @@
 """Convert a failed step's exception to a value that can be saved, and back, without pickling or importing anything."""
 
-import sys
 from asyncio import CancelledError
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
 
 from django_pgbroker.domain.errors import ResultNotStored
-from django_pgbroker.domain.failures.classification import list_classes, name_class
+from django_pgbroker.domain.failures.classification import find_loaded, list_classes, name_class
 from django_pgbroker.domain.missing_values import MissingValue
 from django_pgbroker.domain.text import bounded_repr
 
@@ -67,11 +66,11 @@ def restore_error(saved: Mapping[str, Any]) -> BaseException:
     args = list(saved["args"])
     if "errors" in saved:
         args.append([restore_error(each) for each in saved["errors"]])
-    loaded = _find_loaded_classes()
     error: BaseException = Exception(*args)
     for name in saved["classes"]:
         with suppress(Exception):
-            error = loaded[name].__new__(loaded[name], *args)
+            kind = _find_class(name)
+            error = kind.__new__(kind, *args)
             error.args = tuple(args)
             break
     for name, numbers in saved["missing"].items():
@@ -82,17 +81,14 @@ def restore_error(saved: Mapping[str, Any]) -> BaseException:
     return error
 
 
-def _find_loaded_classes() -> dict[str, type[BaseException]]:
-    """Include the classes that no module exports, such as botocore's.
+def _find_class(name: str) -> type[BaseException]:
+    """Return the exported class of this name, or else the newest, because no module exports botocore's.
 
-    Of those with the same name, the exported one wins, and then the newest. Logging and Celery create look-alikes.
+    Logging and Celery create classes with the names of others.
     """
+    if isinstance(exported := find_loaded(name), type) and issubclass(exported, BaseException):
+        return exported
     classes = [BaseException]
     for kind in classes:
         classes += type.__subclasses__(kind)
-    return {name_class(kind): kind for kind in sorted(classes, key=_is_exported) if "is_stand_in" not in vars(kind)}
-
-
-def _is_exported(kind: type) -> bool:
-    module = sys.modules.get(str(kind.__module__))
-    return getattr(module, "__dict__", {}).get(kind.__name__) is kind
+    return [kind for kind in classes if name_class(kind) == name and "is_stand_in" not in vars(kind)][-1]
