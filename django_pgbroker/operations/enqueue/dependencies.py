@@ -218,8 +218,8 @@ def check_group(gateway: CallerGateway, tenant: str, group_id: int, locked: Lock
         )
     if locked.tenant != tenant:
         raise ForeignDependency(
-            f"Run group {locked.name!r} belongs to tenant {locked.tenant!r}, but the job belongs to {tenant!r}. Pass "
-            f"tenant={locked.tenant!r}."
+            f"Run group {locked.name!r} belongs to tenant {locked.tenant!r}, but the new member belongs to {tenant!r}. "
+            f"Pass tenant={locked.tenant!r}."
         )
     return locked
 

@@ -10,7 +10,6 @@ from django.db import DatabaseError, IntegrityError, InterfaceError
 from django_pgbroker.domain.errors import (
     ForeignDependency,
     GroupNotFound,
-    GroupSealed,
     InvalidOption,
     show_value,
 )
@@ -27,6 +26,7 @@ from django_pgbroker.domain.workflows.dependency_states import AtDeadline, Callb
 from django_pgbroker.domain.workflows.plan import GroupSpec
 from django_pgbroker.operations.databases import alias_for_tenant, is_same_database, open_caller_gateway
 from django_pgbroker.operations.enqueue.api import enqueue_jobs
+from django_pgbroker.operations.enqueue.dependencies import check_group
 from django_pgbroker.operations.enqueue.plans import describe_taken_name
 from django_pgbroker.operations.enqueue.prepare import NO_ARGUMENTS, prepare_job
 from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
@@ -45,7 +45,7 @@ from django_pgbroker.store.errors import (
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.dependencies import lock_parents
 from django_pgbroker.store.workflows.run_groups import create_run_group, find_run_group
-from django_pgbroker.tenancy import choose_tenant, is_visible, require_tenant
+from django_pgbroker.tenancy import choose_tenant, require_tenant
 from django_pgbroker.tenancy import tenant as acting_for
 
 #: The default time for which a group from ``open_group()`` can stay unsealed.
@@ -264,7 +264,7 @@ def _create(gateway: CallerGateway, spec: GroupSpec, callbacks: Mapping[Callback
     require_tenant(spec.tenant)
     try:
         if spec.parent_id is not None:
-            _lock_parent(gateway, spec, spec.parent_id)
+            check_group(gateway, spec.tenant, spec.parent_id, lock_parents(gateway, (), (), spec.parent_id))
         group_id = insert_for_tenant(gateway, spec.tenant, lambda: create_run_group(gateway, spec))
     except BrokerDatabaseError:
         raise
@@ -276,23 +276,6 @@ def _create(gateway: CallerGateway, spec: GroupSpec, callbacks: Mapping[Callback
     for outcome, signature in callbacks.items():
         store_callback(group, outcome, signature)
     return group
-
-
-def _lock_parent(gateway: CallerGateway, spec: GroupSpec, parent_id: int) -> None:
-    locked = lock_parents(gateway, (), (), parent_id)
-    if locked is None or not (locked.tenant == spec.tenant or is_visible(locked.tenant)):
-        found = find_run_group(gateway, group_id=parent_id)
-        if found is None:
-            raise GroupNotFound(f"Run group {parent_id}, the parent of {spec.name!r}, does not exist.")
-        raise GroupSealed(
-            f"Run group {found.name!r} no longer accepts members or nested groups because it is sealed or past its "
-            "seal_by time."
-        )
-    if locked.tenant != spec.tenant:
-        raise ForeignDependency(
-            f"Run group {locked.name!r} belongs to tenant {locked.tenant!r}, but its nested group {spec.name!r} "
-            f"belongs to {spec.tenant!r}. Pass tenant={locked.tenant!r}."
-        )
 
 
 def store_callback(
