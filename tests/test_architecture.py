@@ -30,31 +30,31 @@ LAYERS = {
     "store": 5,
     "runtime": 6,
     "operations": 7,
-    "worker": 7,
-    "maintenance": 8,
-    "outbox": 8,
-    "mail": 8,
-    "inline": 8,
-    "presenters": 8,
-    "metrics": 9,
-    "views": 10,
-    "http": 10,
-    "templatetags": 10,
-    "urls": 10,
-    "migrations": 10,
-    "jobs": 10,
-    "admin": 10,
-    "management": 10,
-    "service": 10,
-    "in_process": 10,
-    "middleware": 10,
-    "contrib": 10,
-    "checks": 10,
-    "apps": 10,
-    "backend": 10,
-    "testing": 10,
+    "worker": 8,
+    "maintenance": 9,
+    "outbox": 9,
+    "mail": 9,
+    "inline": 9,
+    "presenters": 9,
+    "metrics": 10,
+    "views": 11,
+    "http": 11,
+    "templatetags": 11,
+    "urls": 11,
+    "migrations": 11,
+    "jobs": 11,
+    "admin": 11,
+    "management": 11,
+    "service": 11,
+    "in_process": 11,
+    "middleware": 11,
+    "contrib": 11,
+    "checks": 11,
+    "apps": 11,
+    "backend": 11,
+    "testing": 11,
 }
-ENTRY_POINTS = {part for part, layer in LAYERS.items() if layer == 10}
+ENTRY_POINTS = {part for part, layer in LAYERS.items() if layer == 11}
 
 #: Third-party packages that ``domain`` may import.
 DOMAIN_MAY_USE = {"croniter", "annotationlib"}  # annotationlib is in the standard library from Python 3.14.
@@ -76,6 +76,7 @@ LATE_IMPORTS = {
     "django_pgbroker.views": "the URLconf imports it, and only a scrape needs the metrics",
     "django_pgbroker.operations.actions.permissions": "every process imports it for the admin, but few need the store",
     "django_pgbroker.domain.celery_hints": "only an error message needs fractions",
+    "django_pgbroker.worker.handlers.context": "a worker whose jobs add nothing needn't load the planner",
     "django_pgbroker.operations.handles": "enqueueing must not load the operator actions",
     "django_pgbroker.operations.declared_job": "every process declares job types, but not every process enqueues",
 }
@@ -143,7 +144,7 @@ def test_modules_import_only_from_lower_layers_and_their_own_package():
         upward = {
             each
             for each in own_imports_of(name)
-            if part_of(each) != part and LAYERS.get(part_of(each), 11) >= LAYERS[part] and part not in ENTRY_POINTS
+            if part_of(each) != part and LAYERS.get(part_of(each), 12) >= LAYERS[part] and part not in ENTRY_POINTS
         }
         assert not upward, f"{name}: layer {LAYERS[part]} may not import {sorted(upward)}"
 

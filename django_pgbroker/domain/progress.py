@@ -33,6 +33,13 @@ class Progress(NamedTuple):
         return 100.0 if self.done >= self.total else min(100.0 * (self.done / self.total), 100.0)
 
 
+class Position(NamedTuple):
+    """Where a handler is: in which step, and after how many calls of ``save_cursor()`` in this attempt."""
+
+    step: str | None
+    cursors_saved: int
+
+
 class ProgressReport(NamedTuple):
     """The latest progress of a claimed job. ``None`` only marks the job as having rows to clean up."""
 

@@ -3,10 +3,12 @@
 from contextlib import suppress
 
 import pytest
+from asgiref.sync import sync_to_async
 from django.db import connection, transaction
 from django.utils import timezone
 
 from django_pgbroker import (
+    Constant,
     GroupState,
     JobState,
     JobStopped,
@@ -116,6 +118,64 @@ def test_an_attempt_that_resumes_from_its_cursor_keeps_the_earlier_steps(declare
     run_until_empty()
 
     assert sorted(read.calls) == [0, 1, 2, 3]
+
+
+def test_equal_steps_around_a_saved_cursor_are_refused_and_not_lost(declare, read):
+    @declare(max_attempts=5)
+    def split(ctx):
+        for number in range(ctx.cursor or 0, 4):
+            ctx.add(read.s(1))
+            ctx.save_cursor(number + 1)
+
+    handle = group(split.s()).enqueue()
+    run_jobs(raise_errors=False)
+
+    dead = ArchivedJob.objects.get(state=JobState.DEAD)
+    assert (dead.attempt, handle.status(), read.calls) == (1, GroupState.FAILED, [])
+
+
+def test_a_rolled_back_cursor_and_an_overlap_add_nothing_twice(declare, read):
+    @declare(max_attempts=2, retry=Constant(0))
+    def split(ctx):
+        first = ctx.cursor or 0
+        ctx.add(read.s(-1))
+        for number in range(first, 3):
+            for is_kept in (False, True):
+                with transaction.atomic():
+                    ctx.add(read.s(number))
+                    ctx.save_cursor(number)
+                    transaction.set_rollback(not is_kept)
+            assert (ctx.attempt, number) != (1, 1)
+
+    group(split.s()).enqueue()
+    run_jobs(raise_errors=False)
+
+    assert sorted(read.calls) == [-1, 0, 1, 2]
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_equal_steps_are_added_once_from_each_saved_step(declare, read, is_async):
+    failures = [2]
+
+    def add(ctx, number):
+        ctx.add(read.s(1))
+        if number in failures:
+            raise ValueError(failures.pop())
+
+    def split(ctx):
+        for number in range(4):
+            ctx.run_step(f"batch {number}", add, ctx, number)
+        ctx.add(read.s(1))
+
+    async def asplit(ctx):
+        for number in range(4):
+            await ctx.arun_step(f"batch {number}", sync_to_async(add), ctx, number)
+        await ctx.aadd(read.s(1))
+
+    group(declare(max_attempts=2, retry=Constant(0))(asplit if is_async else split).s()).enqueue()
+    run_jobs(raise_errors=False)
+
+    assert read.calls == [1] * 5
 
 
 @pytest.mark.parametrize("target", ["job", "group"])

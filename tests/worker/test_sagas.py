@@ -5,6 +5,7 @@ import contextlib
 import inspect
 import io
 import json
+import threading
 import urllib.error
 from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
@@ -12,6 +13,7 @@ from email.message import Message
 
 import pytest
 import requests
+from asgiref.sync import sync_to_async
 from django.db import connection, transaction
 
 import django_pgbroker as broker
@@ -23,6 +25,7 @@ from django_pgbroker.models import JobStep
 from django_pgbroker.registry import registry
 from django_pgbroker.testing import FakeJobContext, run_jobs
 from tests.admin.pages import detail_url
+from tests.domain.errors import OpaqueError
 from tests.messages import mentions
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("broker_database")]
@@ -287,9 +290,15 @@ def test_other_threads_do_not_make_a_failure_final(run_until_empty, shop):
             finally:
                 connection.close()
 
+        propagating = threading.Event()
         with ThreadPoolExecutor(1) as pool:
-            futures = [pool.submit(step, name) for name in ("ship", "notify")]
-        futures[0].result()
+            shipping = pool.submit(step, "ship")
+            pool.submit(propagating.wait)
+            pool.submit(step, "notify")
+            try:
+                shipping.result()
+            finally:
+                propagating.set()
 
     handle = declare_order(deliver).enqueue()
     run_until_empty()
@@ -328,6 +337,71 @@ def test_a_task_refunds_in_new_tasks(shop):
     declare_order(orders).enqueue()
     run_quietly()
     assert shop.done == ["refund"]
+
+
+@pytest.mark.parametrize("refund_in", ["the task", "a new task", "a thread"])
+def test_a_task_refunds_while_other_orders_run(run, shop, refund_in):
+    async def order(ctx, finished):
+        try:
+            [error] = await asyncio.gather(shop.astep(ctx, "ship"), return_exceptions=True)
+            if error:
+                in_thread = refund_in == "a thread"
+                refund = sync_to_async(shop.step)(ctx, "refund") if in_thread else shop.astep(ctx, "refund")
+                await (asyncio.create_task(refund) if refund_in == "a new task" else refund)
+                raise error
+        finally:
+            finished.set()
+
+    async def orders(ctx):
+        finished = asyncio.Event()
+        await asyncio.gather(order(ctx, finished), finished.wait())
+
+    assert (run(orders), shop.done) == (JobState.DEAD, ["refund"])
+
+
+@pytest.mark.parametrize("in_own_loop", [False, True])
+def test_a_failure_is_retried_although_tasks_go_on_while_it_propagates(run_until_empty, shop, in_own_loop):
+    async def deliver(ctx):
+        propagating = asyncio.Event()
+
+        async def notify():
+            await propagating.wait()
+            await shop.astep(ctx, "notify")
+
+        notifying = asyncio.create_task(notify())
+        try:
+            await asyncio.gather(shop.astep(ctx, "ship"))
+        finally:
+            propagating.set()
+            await notifying
+
+    handle = declare_order((lambda ctx: asyncio.run(deliver(ctx))) if in_own_loop else deliver).enqueue()
+    run_until_empty()
+    assert (handle.status(), shop.done) == (JobState.COMPLETED, ["notify", "ship"])
+
+
+@pytest.mark.parametrize("failing_in", ["the handler", "the pool"])
+def test_a_saga_in_threads(run_until_empty, shop, failing_in):
+    def saga(ctx):
+        def call(function, *args):
+            try:
+                function(ctx, *args)
+            finally:
+                connection.close()
+
+        with ThreadPoolExecutor(1) as pool:
+            if failing_in == "the pool":
+                pool.submit(call, shop.saga).result()
+            pool.submit(call, shop.step, "charge").result()
+            try:
+                shop.step(ctx, "ship")
+            except ShippingError:
+                pool.submit(call, shop.step, "refund").result()
+                raise
+
+    handle = declare_order(saga).enqueue()
+    run_until_empty()
+    assert (handle.status(), shop.done) == (JobState.DEAD, ["charge", "refund"])
 
 
 @pytest.mark.parametrize("library", ["urllib", "requests"])
@@ -425,6 +499,8 @@ def test_a_later_attempt_gets_the_same_exception():
     assert (str(error), error.code) == ("carrier answered 503", Decimal(503))
     with pytest.raises(ResultNotStored):
         _ = error.response.status_code
+    assert OpaqueError in Exception.__subclasses__()  # Another package's class, whose name can't be read.
+    assert replay(type("Unexported", (Exception,), {})("text")).args == ("text",)
     assert replay(FileNotFoundError(2, "gone")).errno == 2
     assert replay(KeyError("a\x00b", object())).args[0].startswith("a")
 

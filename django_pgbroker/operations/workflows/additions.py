@@ -7,8 +7,10 @@ from dataclasses import dataclass
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from django_pgbroker.domain.directives import Discard
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.limits.deduplication import hash_request
+from django_pgbroker.domain.progress import Position
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.domain.workflows.plan import Plan, PlanEdge, PlanGroup, PlanJob
@@ -30,6 +32,7 @@ _CANCELLED = Stop(StopKind.CANCELLED, "cancelled; nothing added")
 class _Call:
     """One call of ``add()``, as an ``on_commit()`` callback. If it is rolled back, the handler may repeat it."""
 
+    position: Position
     is_committed: bool = False
 
     def __call__(self) -> None:
@@ -48,11 +51,11 @@ class Additions:
 
     def __init__(self, claim: ClaimedJob, tenant: str, database: str) -> None:
         self._claim, self._tenant, self._database = claim, tenant, database
-        #: How often earlier attempts added each step, and this attempt's calls that have matched one of those.
+        #: How often earlier attempts added each step, and the calls that have passed it in this attempt.
         self._earlier: dict[str, int] | None = None
-        self._matched: defaultdict[str, list[_Call]] = defaultdict(list)
+        self._calls: defaultdict[str, list[_Call]] = defaultdict(list)
 
-    def add(self, values: Sequence[object]) -> None:
+    def add(self, values: Sequence[object], position: Position) -> None:
         """Store the new steps in the handler's transaction, or in one of their own."""
         steps = read_steps("ctx.add", values)
         if self._claim.run_group_id is None:
@@ -61,7 +64,7 @@ class Additions:
                 "group(job.s(...)), or as group(job.s(...)) | next_step if a step must wait for what it adds. "
                 'In a chain with on_failure="release", only the last step is in the group around it.'
             )
-        gateway, call = open_caller_gateway(self._database), _Call()
+        gateway, call = open_caller_gateway(self._database), _Call(position)
         connection = gateway.connection
         with acting_for(self._tenant), wrapping_database_errors("add to the run group"), autocommit(connection):
             with nullcontext() if gateway.is_in_transaction else gateway.all_or_nothing(read_committed=True):
@@ -80,24 +83,31 @@ class Additions:
         plan = Plan(self._database, self._tenant, own_group=PlanGroup(member.group_name, id=member.group_id))
         planner, edge = Planner(plan), PlanEdge(PlanJob(id=self._claim.id))
         for step in steps:
-            if (addition := _hash_step(step, self._tenant)) is None:
-                continue
-            if addition in self._earlier:
-                matched = self._matched[addition]
-                if len(matched) >= self._earlier[addition]:
-                    matched[:] = [each for each in matched if each is call or each.counts(gateway.connection)]
-                if len(matched) < self._earlier[addition]:
-                    matched.append(call)
-                    continue
-            start = len(plan.jobs)
-            planner.add(step, (edge,))
-            planner.mark(start, edge._replace(addition=addition))
+            addition = _hash_step(step, self._tenant, call.position.step)
+            if addition and self._count(addition, call, gateway.connection) > self._earlier.get(addition, 0):
+                start = len(plan.jobs)
+                planner.add(step, (edge,))
+                planner.mark(start, edge._replace(addition=addition))
         if plan.nodes:
             planner.store()
 
+    def _count(self, addition: str, call: _Call, connection: BaseDatabaseWrapper) -> int:
+        """Return how often this attempt has passed a step, including now."""
+        calls = self._calls[addition]
+        while calls and calls[-1] is not call and not calls[-1].counts(connection):
+            calls.pop()
+        if calls and calls[-1].position != call.position:
+            raise Discard(
+                "ctx.add() was given the same job types and arguments before and after ctx.save_cursor(). An attempt "
+                "that resumes from the cursor would take the second for a repeat, and skip it. Add an argument that "
+                "tells them apart, such as the cursor, or call ctx.add() inside a ctx.step()."
+            )
+        calls.append(call)
+        return len(calls)
 
-def _hash_step(step: Step, tenant: str) -> str | None:
+
+def _hash_step(step: Step, tenant: str, scope: str | None) -> str | None:
     """Hash the types and arguments of a step's jobs, in any order. Options such as ``run_at`` can differ in a retry."""
     requests = (describe_request(each.job_type, each.arguments, None, tenant)[0] for each, _ in list_signatures(step))
     hashes = sorted(map(hash_request, requests))
-    return hash_request(tuple(hashes)) if hashes else None
+    return hash_request((scope or "", *hashes)) if hashes else None

@@ -9,7 +9,7 @@ from contextlib import nullcontext, suppress
 from contextvars import ContextVar
 from datetime import UTC, datetime
 from functools import cached_property
-from typing import Any, SupportsFloat, cast
+from typing import TYPE_CHECKING, Any, SupportsFloat, cast
 
 from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
@@ -25,15 +25,14 @@ from django_pgbroker.domain.schedules.occurrence_header import JobOccurrence, re
 from django_pgbroker.domain.stops import JobStopped, StopKind
 from django_pgbroker.domain.text import bounded_str, is_cheap_to_print
 from django_pgbroker.domain.workflows.parent_results import ParentResults
-from django_pgbroker.lazy import lazy_function
 from django_pgbroker.runtime.redaction import redact_fields, redacting
 from django_pgbroker.worker.handlers.link import JobLink
 from django_pgbroker.worker.handlers.log_capture import LOGGER_PREFIX, JobLogOnly, LogTarget, log_target
 from django_pgbroker.worker.handlers.parent_results import read_parent_results, read_signals
 from django_pgbroker.worker.handlers.steps import Step, StepStore
 
-# A dotted path, because workers and the public API are in the same layer.
-_make_additions = lazy_function("django_pgbroker.operations.workflows.additions.Additions")
+if TYPE_CHECKING:
+    from django_pgbroker.operations.workflows.additions import Additions
 
 _is_formatting = ContextVar("pgbroker_is_formatting", default=False)
 
@@ -157,7 +156,7 @@ class JobContext:
 
         Each step starts when this job completes, as if it followed it in a chain. Inside `transaction.atomic()`, the
         steps are stored only if the transaction commits. A retry or a redrive skips a step if an earlier attempt has
-        added one with the same job types and arguments.
+        added one with the same job types and arguments, within the same `step()` if any.
 
         Args:
             *steps: Signatures, chains, groups or chords, or a single iterable of them.
@@ -165,6 +164,7 @@ class JobContext:
         Raises:
             InvalidOption: The job is not in a run group, or a step is invalid. See `enqueue()` for other exceptions.
             JobStopped: The job is cancelled or has lost its lease.
+            Discard: An equal step was added before the last `save_cursor()`, so a retry couldn't tell them apart.
 
         Examples:
             ```python
@@ -172,7 +172,7 @@ class JobContext:
             ```
         """
         try:
-            self._additions.add(steps)
+            self._additions.add(steps, self._step_store.position)
         except SynchronousOnlyOperation as error:
             raise SynchronousOnlyOperation(f"{error} In an async handler, use `await ctx.aadd()`.") from error
 
@@ -181,8 +181,10 @@ class JobContext:
         await sync_to_async(self.add)(*steps)
 
     @cached_property
-    def _additions(self) -> Any:
-        return _make_additions(self._claim, self.tenant, self._database)
+    def _additions(self) -> "Additions":
+        from django_pgbroker.operations.workflows.additions import Additions  # noqa: PLC0415
+
+        return Additions(self._claim, self.tenant, self._database)
 
     @property
     def idempotency_key(self) -> str:

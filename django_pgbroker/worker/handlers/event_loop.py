@@ -15,7 +15,7 @@ from typing import Any
 
 from asgiref.sync import SyncToAsync, async_to_sync
 
-from django_pgbroker.worker.handlers.step_failures import handler_task
+from django_pgbroker.worker.handlers.step_failures import create_task
 
 #: How long a handler gets to end once its caller has been interrupted.
 _CANCEL_SECONDS = 5.0
@@ -75,7 +75,7 @@ def _call_on_loop(function: Callable[..., Awaitable[Any]], options: Mapping[str,
     with _take_loop() as loop:
         vars(SyncToAsync.threadlocal).update(main_event_loop=loop, main_event_loop_pid=os.getpid(), task_context=tasks)
         try:
-            return async_to_sync(_run_as_handler)(function, *args, **options)
+            return async_to_sync(function)(*args, **options)
         finally:
             vars(SyncToAsync.threadlocal).clear()
             vars(SyncToAsync.threadlocal).update(outer)
@@ -115,6 +115,7 @@ def _take_loop() -> Iterator[asyncio.AbstractEventLoop]:
 def _start_loop() -> asyncio.AbstractEventLoop:
     loop = asyncio.new_event_loop()
     loop.set_default_executor(_Executor())
+    loop.set_task_factory(create_task)
     # Only a handler that is set runs in the failed task's context, which knows the job's secrets.
     loop.set_exception_handler(lambda loop, details: loop.default_exception_handler(details))
     threading.Thread(target=_run, args=(loop,), name="pgbroker-loop", daemon=True).start()
@@ -127,11 +128,3 @@ def _run(loop: asyncio.AbstractEventLoop) -> None:
             loop.run_forever()
         except BaseException:  # noqa: S112 - SystemExit from a task that a handler left behind
             continue
-
-
-async def _run_as_handler(function: Callable[..., Awaitable[Any]], /, *args: Any, **options: Any) -> Any:
-    token = handler_task.set(asyncio.current_task())
-    try:
-        return await function(*args, **options)
-    finally:
-        handler_task.reset(token)

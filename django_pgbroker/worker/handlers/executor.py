@@ -1,7 +1,7 @@
 """Run the handler of a claimed job. Whatever the handler returns or raises becomes an outcome."""
 
 import os
-from asyncio import CancelledError, current_task
+from asyncio import CancelledError
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from contextvars import Token, copy_context
@@ -59,7 +59,7 @@ from django_pgbroker.worker.handlers.interruption import Region
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink
 from django_pgbroker.worker.handlers.middleware import load_chain
 from django_pgbroker.worker.handlers.postponing import KeyMissing, KeyWaits
-from django_pgbroker.worker.handlers.step_failures import handler_task
+from django_pgbroker.worker.handlers.step_failures import record_task
 from django_pgbroker.worker.handlers.steps import StepStore
 
 
@@ -503,7 +503,7 @@ class AsyncExecutor(Executor):
             enter_job(claim)
             arguments = await self._aload(job_type, claim)
             get_context = self._prepare(job_type, claim, arguments)
-            handler_task.set(current_task())
+            record_task()
             await asend_started(job_type, get_context)
             process_id = os.getpid()
             try:

@@ -1,29 +1,52 @@
-"""Decide when a step's failure has been handled: when the handler has caught it and starts another step.
+"""Decide when a step's failure has been handled: when code that can have seen it starts another step.
 
 That step may be a compensation, so later attempts must take the same path instead of running the failed step again.
-A failure in a task or thread that the handler started may not have been caught yet, and others go on regardless.
+The tasks and threads that were running beside the failed step go on regardless, unless they catch its exception.
 """
 
 import asyncio
 import sys
 import threading
-import traceback
-from collections.abc import Iterator
-from contextvars import ContextVar
-from types import FrameType
+from collections.abc import Coroutine, Generator
+from collections.abc import Set as AbstractSet
+from contextlib import suppress
+from contextvars import ContextVar, copy_context
 from typing import Any, NamedTuple
+from weakref import ref
 
 type Task = asyncio.Task[Any]
 
-#: The task that runs an async handler, as opposed to those that the handler starts.
-handler_task: ContextVar[Task | None] = ContextVar("pgbroker_handler_task", default=None)
+#: The task that this code runs in or for, and the tasks that created it. A strong reference would be a cycle.
+_lineage: ContextVar[tuple[ref[Task], ...]] = ContextVar("pgbroker_lineage", default=())
+
+
+def create_task(
+    loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, Any] | Generator[Any, None, Any], **options: Any
+) -> Task:
+    """The task factory of the handlers' loops. It records each task's creators, which asyncio doesn't do."""
+    if options.get("context") is not None:  # Other code may be running in it.
+        return asyncio.Task(coroutine, loop=loop, **options)
+    task = asyncio.Task(coroutine, loop=loop, **options | {"context": copy_context()})
+    task.get_context().run(_lineage.set, tuple(map(ref, (*_list_lineage(), task))))
+    return task
+
+
+def record_task() -> None:
+    """Record the current task, which ``create_task()`` hasn't created."""
+    _lineage.set(tuple(map(ref, _list_lineage())))
+
+
+def _list_lineage() -> set[Task]:
+    tasks = {each() for each in _lineage.get()}
+    with suppress(RuntimeError):  # This thread has no loop.
+        tasks.add(asyncio.current_task())
+    return {task for task in tasks if task and not task.done()}
 
 
 class _Failure(NamedTuple):
     error: BaseException
-    runner: Task | int
-    #: The tasks that were running beside it, as in ``asyncio.gather()``. They may not know of it.
-    parallel: frozenset[Task]
+    #: The tasks or threads that were running in parallel.
+    beside: AbstractSet[object]
 
 
 class StepFailures:
@@ -31,63 +54,40 @@ class StepFailures:
 
     def __init__(self) -> None:
         self._unsaved: dict[str, _Failure] = {}
-        #: The thread of a sync handler.
+        #: The ID of a sync handler's thread.
         self.thread = threading.get_ident()
 
     def add(self, name: str, error: BaseException) -> None:
-        """Add a failure. It replaces those of the steps inside this step, which run again if this one does."""
-        runner, main = _find_runner(), handler_task.get()
-        for inner, failure in list(self._unsaved.items()):
-            if failure.runner == runner or failure.error is error:
-                self.remove(inner)
-        parallel = asyncio.all_tasks() - {runner, main} if not isinstance(runner, int) else ()
-        self._unsaved[name] = _Failure(error, runner, frozenset(parallel))
+        self._unsaved[name] = _Failure(error, self._list_beside())
+
+    def _list_beside(self) -> AbstractSet[object]:
+        if lineage := _list_lineage():
+            return {task for each in lineage for task in asyncio.all_tasks(each.get_loop())} - lineage
+        # A pool's thread is included, because it goes on with unrelated work after its own failure.
+        others = {thread for thread in threading.enumerate() if thread.ident != self.thread}
+        return others if threading.current_thread() in others else set()
 
     def remove(self, name: str) -> None:
         self._unsaved.pop(name, None)
 
-    def find_handled(self) -> dict[str, BaseException]:
-        """Return the failures that the caller handles by starting another step."""
-        if not self._unsaved:
+    def find_handled(self, starting: str) -> dict[str, BaseException]:
+        """Return the failures that the caller handles by starting a step. Retrying a failed step handles none."""
+        if self._unsaved.pop(starting, None) or not self._unsaved:
             return {}
-        return {name: each.error for name, each in list(self._unsaved.items()) if self._is_caught(each)}
-
-    def _is_caught(self, failure: _Failure) -> bool:
-        runner, main = _find_runner(), handler_task.get() or self.thread
-        if main in (runner, failure.runner) or _contains(sys.exception(), failure.error):
-            return True
-        # A thread pool reuses its threads, but a task that goes on has caught its own failure.
-        are_tasks = not (isinstance(runner, int) or isinstance(failure.runner, int))
-        if are_tasks and (runner is failure.runner or all(task.done() for task in failure.parallel)):
-            return True
-        # A traceback starts at the frame that the exception has reached.
-        reached = getattr(failure.error.__traceback__, "tb_frame", None)
-        return any(frame is reached for each in (main, *failure.parallel) for frame in _list_frames(each))
+        runners, caught = _list_lineage() or {threading.current_thread()}, _list_caught()
+        return {
+            name: error
+            for name, (error, beside) in list(self._unsaved.items())
+            if beside.isdisjoint(runners) or id(error) in caught
+        }
 
 
-def _contains(raised: BaseException | None, error: BaseException) -> bool:
-    found = [] if raised is None else [raised]
-    for each in found:
-        inner = (each.__cause__, each.__context__, *(each.exceptions if isinstance(each, BaseExceptionGroup) else ()))
-        found += [other for other in inner if other is not None and not any(other is known for known in found)]
-    return any(each is error for each in found)
-
-
-def _list_frames(runner: Task | int) -> Iterator[FrameType]:
-    """Yield the frames in which a thread or a task is waiting."""
-    if isinstance(runner, int):
-        if innermost := sys._current_frames().get(runner):
-            yield from (frame for frame, _ in traceback.walk_stack(innermost))
-        return
-    coroutine: Any = runner.get_coro()
-    while frame := getattr(coroutine, "cr_frame", None):
-        yield frame
-        coroutine = coroutine.cr_await
-
-
-def _find_runner() -> Task | int:
-    """Return the current task, or else the thread's ID."""
-    try:
-        return asyncio.current_task() or threading.get_ident()
-    except RuntimeError:
-        return threading.get_ident()
+def _list_caught() -> set[int]:
+    """Return the IDs of the exception that is being handled, and of its causes and members."""
+    found, remaining = set(), [sys.exception()]
+    while remaining:
+        if (each := remaining.pop()) is not None and id(each) not in found:
+            found.add(id(each))
+            remaining += [each.__cause__, each.__context__]
+            remaining += each.exceptions if isinstance(each, BaseExceptionGroup) else ()
+    return found

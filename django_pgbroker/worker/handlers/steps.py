@@ -4,6 +4,7 @@ import json
 import sys
 from collections.abc import Mapping
 from contextlib import nullcontext, suppress
+from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
@@ -18,6 +19,7 @@ from django_pgbroker.domain.failures.saved_errors import restore_error, save_err
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.missing_values import MissingValue, require
 from django_pgbroker.domain.payload import SMALL_LIMIT_BYTES, sanitise_text
+from django_pgbroker.domain.progress import Position
 from django_pgbroker.domain.redaction import Secrets
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.domain.typed.serialization import decode_separately, encode_separately
@@ -49,6 +51,8 @@ _LOST = Stop(StopKind.LOST, "lease lost; step or cursor not saved")
 #: The types of a value that could not be stored. The reason is stored in its place.
 _NOT_STORED = '{"is_missing": true}'
 
+_open_step: "ContextVar[Step | None]" = ContextVar("pgbroker_open_step", default=None)
+
 
 class StepStore:
     """The saved steps of one job. Loaded on first use, and written as each step finishes.
@@ -77,6 +81,7 @@ class StepStore:
         #: The cursor, and the steps of earlier attempts. A large value is ``None``, and is read when it is needed.
         self._known: dict[str, SavedValue | None] = {}
         self._cursor: Any = None
+        self._cursors_saved = 0
         self._last_warning: tuple[str, str] | None = None
         self._is_read = False
         #: The steps that were entered in this attempt.
@@ -113,10 +118,16 @@ class StepStore:
         """Save the cursor, then raise ``JobStopped`` if needed. A drain does not raise inside a transaction."""
         self.read()
         self._known[CURSOR], self._cursor = self._store(CURSOR, value), value
+        self._cursors_saved += 1
         stop = self._link.find_stop(self._lease_token)
         is_final = stop is None or stop.kind is not StopKind.DRAINING or not self._is_in_transaction()
         if stop and is_final:
             raise JobStopped(stop)
+
+    @property
+    def position(self) -> Position:
+        step = _open_step.get()
+        return Position(step.name if step and step._step_store is self else None, self._cursors_saved)
 
     def _is_in_transaction(self) -> bool:
         gateway = CallerGateway(self._database)
@@ -130,7 +141,6 @@ class StepStore:
         if name in self._entered:
             raise InvalidOption(f"Step {name!r} was already entered in this attempt. Give each step a unique name.")
         self._entered.add(name)
-        self.failures.remove(name)
         return name not in self._known
 
     def forget(self, name: str) -> None:
@@ -142,10 +152,6 @@ class StepStore:
         self.forget(name)
         if not (self._is_atomic or isinstance(error, JobStopped)):
             self.failures.add(name, error)
-
-    def find_handled(self) -> dict[str, BaseException]:
-        """Return the failures to save before a new step starts. Call this in that step's task."""
-        return self.failures.find_handled()
 
     def begin(self, name: str, handled: Mapping[str, BaseException]) -> None:
         """Prepare to run a new step: save the ``handled`` failures, or raise the step's own from an earlier attempt."""
@@ -284,6 +290,7 @@ class Step:
         self.name = name
         self.is_new = True
         self._result: Any = None
+        self._outer = _open_step.get()
 
     @property
     def result(self) -> Any:
@@ -309,9 +316,12 @@ class Step:
             raise SynchronousOnlyOperation(
                 f"{error} In an async handler, use `async with ctx.step({self.name!r})`."
             ) from error
-        return self._prepare(self._enter())
+        self._prepare(self._enter())
+        _open_step.set(self)
+        return self
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        _open_step.set(self._outer)
         if error is None:
             if self.is_new:
                 self._step_store.store(self.name, self._result)
@@ -324,10 +334,14 @@ class Step:
         await self._step_store.aread()
         handled = self._enter()
         if handled or self._step_store.needs_query(self.name):
-            return await sync_to_async(self._prepare)(handled)
-        return self._prepare(handled)
+            await sync_to_async(self._prepare)(handled)
+        else:
+            self._prepare(handled)
+        _open_step.set(self)
+        return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        _open_step.set(self._outer)
         if error is None and self.is_new:
             await sync_to_async(self.__exit__)(kind, error, traceback)
         else:
@@ -335,11 +349,10 @@ class Step:
 
     def _enter(self) -> dict[str, BaseException]:
         self.is_new = self._step_store.enter(self.name)
-        return self._step_store.find_handled() if self.is_new else {}
+        return self._step_store.failures.find_handled(self.name) if self.is_new else {}
 
-    def _prepare(self, handled: Mapping[str, BaseException]) -> "Step":
+    def _prepare(self, handled: Mapping[str, BaseException]) -> None:
         if self.is_new:
             self._step_store.begin(self.name, handled)
         else:
             self._result = self._step_store.recall(self.name)
-        return self

@@ -22,6 +22,7 @@ from django_pgbroker.worker.handlers.hygiene import assign_sync_thread, enter_sy
 from django_pgbroker.worker.handlers.interruption import StatementCanceller
 from django_pgbroker.worker.handlers.logins import REST_SECONDS, SlotLogins
 from django_pgbroker.worker.handlers.stacks import format_stacks
+from django_pgbroker.worker.handlers.step_failures import create_task
 from django_pgbroker.worker.pools.base import Running, pop_all
 from django_pgbroker.worker.pools.sync_threads import SyncThreads, job_token
 
@@ -41,6 +42,7 @@ class LoopThread:
     def __init__(self, number: int, prepare: Callable[[], object], default_executor: ThreadPoolExecutor) -> None:
         self.loop = asyncio.new_event_loop()
         self.loop.set_default_executor(default_executor)
+        self.loop.set_task_factory(create_task)
         # Only a handler that is set runs in the failed task's context, which knows the job's secrets.
         self.loop.set_exception_handler(lambda loop, details: loop.default_exception_handler(details))
         #: The context of every callback in the loop.
