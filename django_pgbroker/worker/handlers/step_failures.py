@@ -7,7 +7,6 @@ The tasks and threads that were running beside the failed step go on regardless,
 import asyncio
 import sys
 import threading
-from collections.abc import Coroutine, Generator
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
@@ -20,9 +19,7 @@ type Task = asyncio.Task[Any]
 _lineage: ContextVar[tuple[ref[Task], ...]] = ContextVar("pgbroker_lineage", default=())
 
 
-def create_task(
-    loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, Any] | Generator[Any, None, Any], **options: Any
-) -> Task:
+def create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> Task:
     """The task factory of the handlers' loops. It records each task's creators, which asyncio doesn't do."""
     if options.get("context") is not None:  # Other code may be running in it.
         return asyncio.Task(coroutine, loop=loop, **options)
@@ -74,7 +71,7 @@ class StepFailures:
         """Return the failures that the caller handles by starting a step. Retrying a failed step handles none."""
         if self._unsaved.pop(starting, None) or not self._unsaved:
             return {}
-        runners, caught = _list_lineage() or {threading.current_thread()}, _list_caught()
+        runners, caught = _list_lineage() or (threading.current_thread(),), _list_caught()
         return {
             name: error
             for name, (error, beside) in list(self._unsaved.items())
