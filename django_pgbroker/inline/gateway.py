@@ -14,9 +14,9 @@ from django.utils.asyncio import async_unsafe
 from django_pgbroker.domain import errors
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.workflows.completion import Completion, GroupCounters
+from django_pgbroker.domain.workflows.completion import GroupCounters
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target, TargetKind
-from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, GroupState
+from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.domain.workflows.plan import GENERATED_NAME, GroupSpec, Plan, PlanGroup, PlanJob
 from django_pgbroker.inline.memory import MAX_KEPT, Group, Job, Node, lock, now
 from django_pgbroker.inline.runner import Change, current_memory, find_runner, list_uncommitted
@@ -113,8 +113,9 @@ class InlineGateway(CallerGateway):
             elif node.spec:
                 nodes[node.id] = _make_group(node.id, node.spec, parent_id)
         ids = [node.id for node in nodes.values() if isinstance(node, Job)]
+        sealed = [node.id for node in nodes.values() if isinstance(node, Group) and not node.spec.is_open]
         with self.all_or_nothing():
-            self.connection.on_commit(Change(nodes, [node.id for node in nodes.values() if isinstance(node, Group)]))
+            self.connection.on_commit(Change(nodes, sealed))
             send_job_enqueued(self.alias, jobs, ids)
         return Stored(ids, created_at=created_at)
 
@@ -202,14 +203,6 @@ class InlineGateway(CallerGateway):
     def _sql_find_tagged_jobs(self, *, tag: str, tenant: str | None, most: int | None) -> list[Row]:
         jobs = (each for each in reversed(list_nodes()) if isinstance(each, Job) and tag in each.new.tags)
         return [(job.id,) for job in jobs if tenant in (None, job.new.spec.tenant)][:most]
-
-    def _sql_create_run_group(self, *, tenant: str, name: str, parent_id: int | None, **params: Any) -> list[Row]:
-        self._check_names(tenant, [name])
-        completion = Completion(CompletionPolicy(params["completion_policy"]), params["threshold"])
-        spec = GroupSpec(tenant, name, completion, params["fails_when_empty"])
-        group = _make_group(next(_ids), spec, parent_id)
-        self.connection.on_commit(Change({group.id: group}))
-        return [(group.id,)]
 
     def _sql_lock_member(self, **params: Any) -> list[Row]:
         job = _find(Job, params["id"])

@@ -1178,18 +1178,21 @@ begin
             select *
             from json_to_recordset(groups) as given (
                 name text, policy smallint, threshold float8, fails_when_empty boolean, created_by text, is_chain boolean,
-                parent_ref bigint, members bigint, earlier int
+                parent_ref bigint, members bigint, earlier int, seal_in float8, seal_at timestamptz, at_deadline smallint
             )
         loop
             insert into pgbroker.run_group (
                 tenant_id, name, completion_policy, threshold, fails_when_empty, created_by, is_chain, parent_id,
-                member_count, created_at, sealed_at
+                member_count, created_at, sealed_at, seal_by, at_deadline
             )
             values (
                 owner_id, new_group.name, new_group.policy, new_group.threshold, new_group.fails_when_empty,
                 new_group.created_by, new_group.is_chain,
                 case when new_group.parent_ref < 0 then group_ids[-new_group.parent_ref] else nullif(new_group.parent_ref, 0) end,
-                new_group.members, pgbroker.clock() - new_group.earlier * interval '1 microsecond', pgbroker.clock()
+                new_group.members, pgbroker.clock() - new_group.earlier * interval '1 microsecond',
+                case when new_group.at_deadline is null then pgbroker.clock() end,
+                least(new_group.seal_at, pgbroker.clock() + make_interval(secs => new_group.seal_in)),
+                coalesce(new_group.at_deadline, 0)
             )
             returning id into new_group_id;
             group_ids := array_append(group_ids, new_group_id);

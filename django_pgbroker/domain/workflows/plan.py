@@ -22,6 +22,7 @@ class GroupSpec(NamedTuple):
         seal_by: The deadline for sealing it, by default none.
         at_deadline: Whether it is sealed or cancelled at that deadline.
         is_chain: Whether its members are the steps of a chain, whose result is that of the last step.
+        is_open: Whether it accepts members after it is stored.
     """
 
     tenant: str
@@ -33,6 +34,7 @@ class GroupSpec(NamedTuple):
     seal_by: TimeSpec = NOT_GIVEN
     at_deadline: AtDeadline = AtDeadline.CANCEL
     is_chain: bool = False
+    is_open: bool = False
 
 
 @dataclass(slots=True, eq=False)
@@ -51,6 +53,10 @@ class PlanGroup:
     members: int = 0
     rank: int = 0
     id: int | None = None
+
+    @property
+    def is_open(self) -> bool:
+        return bool(self.spec and self.spec.is_open)
 
 
 @dataclass(slots=True, eq=False)

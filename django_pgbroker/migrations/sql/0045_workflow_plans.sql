@@ -1,9 +1,9 @@
 -- On one edge of each step that ctx.add() has stored, the hash of that step. A retry of the parent job skips the step.
 alter table pgbroker.job_dependency add column addition uuid;
 
--- Internal. Insert sealed run groups, jobs and the edges between them, and return the IDs of the groups and the jobs.
+-- Internal. Insert run groups, jobs and the edges between them, and return the IDs of the groups and the jobs.
 -- A reference is an ID, a negative position among this call's groups or jobs, or 0 for none. If the tenant, a queue or a
--- job type does not exist, it inserts nothing and returns null.
+-- job type does not exist, it inserts nothing and returns null. A group is sealed, unless it has at_deadline.
 create function pgbroker.insert_workflow_v1(
     tenant_name text, groups json, specs jsonb, spec_numbers int[], group_refs bigint[], offsets int[], all_arguments jsonb,
     all_headers jsonb, edges json, deltas json
@@ -37,18 +37,21 @@ begin
             select *
             from json_to_recordset(groups) as given (
                 name text, policy smallint, threshold float8, fails_when_empty boolean, created_by text, is_chain boolean,
-                parent_ref bigint, members bigint, earlier int
+                parent_ref bigint, members bigint, earlier int, seal_in float8, seal_at timestamptz, at_deadline smallint
             )
         loop
             insert into pgbroker.run_group (
                 tenant_id, name, completion_policy, threshold, fails_when_empty, created_by, is_chain, parent_id,
-                member_count, created_at, sealed_at
+                member_count, created_at, sealed_at, seal_by, at_deadline
             )
             values (
                 owner_id, new_group.name, new_group.policy, new_group.threshold, new_group.fails_when_empty,
                 new_group.created_by, new_group.is_chain,
                 case when new_group.parent_ref < 0 then group_ids[-new_group.parent_ref] else nullif(new_group.parent_ref, 0) end,
-                new_group.members, pgbroker.clock() - new_group.earlier * interval '1 microsecond', pgbroker.clock()
+                new_group.members, pgbroker.clock() - new_group.earlier * interval '1 microsecond',
+                case when new_group.at_deadline is null then pgbroker.clock() end,
+                least(new_group.seal_at, pgbroker.clock() + make_interval(secs => new_group.seal_in)),
+                coalesce(new_group.at_deadline, 0)
             )
             returning id into new_group_id;
             group_ids := array_append(group_ids, new_group_id);

@@ -124,7 +124,7 @@ def _split(jobs: Sequence[NewJob], plan: Plan) -> Iterator[_Batch]:
 def _store_batch(gateway: CallerGateway, plan: Plan, batch: _Batch, *, is_first: bool) -> None:
     linked = [node for node, job in batch.jobs.items() if _has_links(job.links)]
     edges, failed = _check_batch(gateway, plan, batch, linked) if linked else ([], set())
-    deltas = {group: 0 for group in batch.groups if not group.members}
+    deltas = {group: 0 for group in batch.groups if not (group.members or group.is_open)}
     if is_first:
         deltas |= {each: each.members for each in (plan.own_group, *plan.open_groups.values()) if each and each.members}
     # Results are in the order of the edges, where a job's own dependencies come first.

@@ -40,8 +40,9 @@ from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_opti
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.signatures import Signature, reject_deduplication
 from django_pgbroker.operations.workflows.group_actions import cancel_group
+from django_pgbroker.operations.workflows.group_options import read_callbacks, read_group
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
-from django_pgbroker.operations.workflows.run_groups import fill_group, read_callbacks, read_group, store_callback
+from django_pgbroker.operations.workflows.run_groups import fill_group
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.names import missing_names
 from django_pgbroker.runtime.payloads import dump_arguments
@@ -349,9 +350,7 @@ def _store_group(
     )
     run_at = _start_of(schedule, spec, planned)
     headers = _occurrence_headers(schedule, planned, spec.overlap)
-    with fill_group(group_spec, {}, gateway.alias, None) as group:
-        for outcome, signature in callbacks.items():
-            store_callback(group, outcome, signature, headers)
+    with fill_group(group_spec, callbacks, gateway.alias, None, headers) as group:
         jobs = []
         for member in template.jobs:
             member_dependencies = tuple(

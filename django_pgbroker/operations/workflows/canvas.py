@@ -15,8 +15,8 @@ from django_pgbroker.domain.workflows.dependency_states import Callback
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.signatures import Chainable, Signature, reject_deduplication, show_step
+from django_pgbroker.operations.workflows.group_options import read_callbacks, read_group
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
-from django_pgbroker.operations.workflows.run_groups import read_callbacks, read_group
 
 type Step = Signature[Any] | Chain | Group | Chord
 

@@ -1,6 +1,6 @@
 """Turn chains, groups and chords into a flat plan, and store it. Nothing here recurses."""
 
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterator, Mapping
 from contextlib import nullcontext
 from dataclasses import replace
 from typing import Any, NamedTuple
@@ -11,18 +11,19 @@ from django_pgbroker.domain.errors import ForeignDependency, InvalidOption
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.options import NO_OPTIONS
 from django_pgbroker.domain.workflows.dependencies import MAX_EDGES, NO_LINKS, read_failure_policy, read_links
+from django_pgbroker.domain.workflows.dependency_states import Callback
 from django_pgbroker.domain.workflows.plan import GroupSpec, Plan, PlanEdge, PlanGroup, PlanJob
 from django_pgbroker.operations.databases import alias_for_tenant, open_caller_gateway
 from django_pgbroker.operations.enqueue.pipeline import committing_with_receivers, run_pipeline
-from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_options
+from django_pgbroker.operations.enqueue.prepare import NO_ARGUMENTS, prepare_job, resolve_options
 from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.signatures import Signature
 from django_pgbroker.operations.workflows.canvas import Chain, Group, Step
+from django_pgbroker.operations.workflows.group_options import check_same_database, read_group
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
-from django_pgbroker.operations.workflows.run_groups import check_same_database, read_group
 from django_pgbroker.signals import job_enqueued
-from django_pgbroker.tenancy import choose_tenant
+from django_pgbroker.tenancy import choose_tenant, require_tenant
 
 type Edges = tuple[PlanEdge, ...]
 type Node = PlanJob | PlanGroup
@@ -54,11 +55,24 @@ def enqueue_workflow(step: Step, using: str | None) -> JobHandle[Any] | RunGroup
     return RunGroupHandle(last.id, last.name, planner.plan.tenant, planner.plan.using)
 
 
+def open_run_group(
+    using: str, spec: GroupSpec, callbacks: Mapping[Callback, Signature], headers: Mapping[str, Any] = NO_ARGUMENTS
+) -> RunGroupHandle:
+    """Store an unsealed run group and its callbacks, which get our own ``headers``."""
+    planner = Planner(Plan(using), headers)
+    group = planner.add_group(spec._replace(is_open=True), None, callbacks)
+    require_tenant(spec.tenant)
+    planner.store()
+    assert group.id is not None
+    return RunGroupHandle(group.id, spec.name, spec.tenant, using)
+
+
 class Planner:
     """Validates steps and collects their nodes in ``plan``, without a query."""
 
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, plan: Plan, own_headers: Mapping[str, Any] = NO_ARGUMENTS) -> None:
         self.plan = plan
+        self._own_headers = own_headers
         self._jobs: list[NewJob] = []
         #: The number of jobs so far that aren't callbacks.
         self._steps = 0
@@ -115,7 +129,7 @@ class Planner:
         inner = within if len(steps) == 1 else None
         if within is not None and inner is None and on_failure != "release":
             spec = read_group(f"chain:{uuid4()}", tenant=tenant)._replace(is_chain=True)
-            within = inner = own = self._add_group(spec, within)
+            within = inner = own = self.add_group(spec, within, {})
         ends: tuple[Node, ...] = ()
         for number, step in enumerate(steps, 1):
             before = self._steps
@@ -137,12 +151,9 @@ class Planner:
                 "A nested group() cannot set parent= because the enclosing group() is its parent. Remove parent=."
             )
         spec = read_group(f"group:{uuid4()}" if step.name is None else step.name, **options)
-        if given is not None and spec.parent_id is not None:
+        if given is not None:
             check_same_database(self.plan.using, given)
-            parent = self.plan.open_groups.setdefault(spec.parent_id, PlanGroup(given.name, id=spec.parent_id))
-        group = self._add_group(spec, parent)
-        for outcome, signature in step.callbacks.items():
-            self._add_job(signature, _Place((PlanEdge(group, callback=outcome),), None, spec.tenant))
+        group = self.add_group(spec, parent, step.callbacks)
         if step.on_failure is not None:
             after = tuple(edge._replace(on_failure=read_failure_policy(step.on_failure)) for edge in after)
         place = _Place(after, group, spec.tenant)
@@ -150,11 +161,18 @@ class Planner:
             yield each, place
         return (group,)
 
-    def _add_group(self, spec: GroupSpec, parent: PlanGroup | None) -> PlanGroup:
+    def add_group(
+        self, spec: GroupSpec, parent: PlanGroup | None, callbacks: Mapping[Callback, Signature]
+    ) -> PlanGroup:
+        """Add a run group without its members. Its parent is a node of the plan, or an open group in ``spec``."""
         self._check_tenant(spec.tenant, "run group", spec.name)
+        if spec.parent_id is not None:
+            parent = self.plan.open_groups.setdefault(spec.parent_id, PlanGroup("", id=spec.parent_id))
         if parent is not None:
             parent.members += 1
         self.plan.nodes.append(group := PlanGroup(spec.name, spec, parent, rank=self._rank(parent, is_group=True)))
+        for outcome, signature in callbacks.items():
+            self._add_job(signature, _Place((PlanEdge(group, callback=outcome),), None, spec.tenant))
         return group
 
     def _add_job(self, step: Signature[Any], place: _Place) -> PlanJob:
@@ -166,7 +184,7 @@ class Planner:
         own = None if options is NO_OPTIONS else read_links(options, is_member=within is not None)
         links = own or NO_LINKS
         links = links if links.tenant or not tenant else links._replace(tenant=tenant)
-        job = prepare_job(step.job_type, step.arguments, options, plan.using, links)
+        job = prepare_job(step.job_type, step.arguments, options, plan.using, links, own_headers=self._own_headers)
         self._check_tenant(job.spec.tenant, "a job of type", job.spec.job_type)
         self._jobs.append(job._replace(spec=job.spec._replace(unmet=len(after))) if after else job)
         if within is not None:

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from django_pgbroker.domain.job_spec import NewJob
-from django_pgbroker.domain.workflows.plan import Plan, PlanGroup, PlanJob
+from django_pgbroker.domain.workflows.plan import GroupSpec, Plan, PlanGroup, PlanJob
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.enqueue import write_batch, write_json
 from django_pgbroker.store.gateway import CallerGateway
@@ -43,7 +43,7 @@ def insert_batch(gateway: CallerGateway, plan: Plan, batch: PlanBatch) -> bool:
             "name": spec.name, "policy": spec.completion.policy, "threshold": spec.completion.threshold,
             "fails_when_empty": spec.fails_when_empty, "created_by": spec.created_by, "is_chain": spec.is_chain,
             "parent_ref": refer(group.parent), "members": group.members, "earlier": plan.rank - group.rank,
-        }
+        } | (_write_opening(spec) if spec.is_open else {})
         for group in batch.groups
         if (spec := group.spec)
     ]  # fmt: skip
@@ -71,6 +71,10 @@ def insert_batch(gateway: CallerGateway, plan: Plan, batch: PlanBatch) -> bool:
     for node, node_id in zip(nodes, ids, strict=True):
         node.id = node_id
     return True
+
+
+def _write_opening(spec: GroupSpec) -> dict[str, object]:
+    return {"seal_in": spec.seal_by.seconds, "seal_at": spec.seal_by.at, "at_deadline": spec.at_deadline}
 
 
 class LockedMember(NamedTuple):

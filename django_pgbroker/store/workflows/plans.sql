@@ -2,7 +2,7 @@
 
 
 -- name: insert_workflow
--- purpose: insert sealed run groups, jobs, the edges between them and deltas, through pgbroker.insert_workflow_v1
+-- purpose: insert run groups, jobs, the edges between them and deltas, through pgbroker.insert_workflow_v1
 -- params:  tenant text; groups json, edges json, deltas json (arrays of objects, or null); specs jsonb;
 --          by position: spec_numbers int[], group_refs bigint[], offsets int[], arguments jsonb, headers jsonb
 -- returns: the IDs of the groups, then those of the jobs; null, and nothing is inserted, when a name does not exist

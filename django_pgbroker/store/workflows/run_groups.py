@@ -1,4 +1,4 @@
-"""Create and seal run groups, aggregate their deltas and update their states."""
+"""Seal run groups, aggregate their deltas and update their states."""
 
 from collections.abc import Iterable, Sequence
 from datetime import datetime
@@ -12,7 +12,6 @@ from django_pgbroker.domain.workflows.completion import (
 )
 from django_pgbroker.domain.workflows.dependency_states import AtDeadline, CompletionPolicy, GroupState
 from django_pgbroker.domain.workflows.edge_rules import describe_job
-from django_pgbroker.domain.workflows.plan import GroupSpec
 from django_pgbroker.store.arrays import array_of_booleans, array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway, Params
 from django_pgbroker.tenancy import is_visible
@@ -43,30 +42,6 @@ class OverdueGroup(NamedTuple):
     name: str
     seal_by: datetime
     at_deadline: AtDeadline
-
-
-def create_run_group(gateway: CallerGateway, spec: GroupSpec) -> int | None:
-    """Insert a run group. Return its ID, or ``None`` if its tenant doesn't exist.
-
-    Raises:
-        django.db.IntegrityError: The tenant already has a group with this name.
-    """
-    rows = gateway.fetch(
-        "create_run_group",
-        {
-            "tenant": spec.tenant,
-            "name": spec.name,
-            "completion_policy": int(spec.completion.policy),
-            "threshold": spec.completion.threshold,
-            "fails_when_empty": spec.fails_when_empty,
-            "parent_id": spec.parent_id,
-            "created_by": spec.created_by,
-            "seal_by_seconds": spec.seal_by.seconds,
-            "seal_by_at": spec.seal_by.at,
-            "at_deadline": int(spec.at_deadline),
-        },
-    )
-    return int(rows[0][0]) if rows else None
 
 
 def begin_seal(
