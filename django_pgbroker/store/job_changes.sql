@@ -72,7 +72,9 @@ with taken as materialized (
 opened as (
     update pgbroker.job_dependency
     set failed_at = null, reason = null,
-        deadline_at = case when %(is_revival)s::boolean or deadline_at > pgbroker.clock() then deadline_at end
+        deadline_at = case
+            when %(is_revival)s::boolean or deadline_seconds is null and deadline_at > pgbroker.clock() then deadline_at
+        end
     where job_id = any (array(select id from taken where unmet > 0)) and not satisfied
 ),
 told as (

@@ -142,6 +142,15 @@ def test_redrive_after_a_missed_deadline_starts_it_again(work, wait):
     assert_waits_for_two_days(publish, wait)
 
 
+def test_redrive_before_the_deadline_starts_it_again_too(work, wait):
+    publish = work.using(depends_on=signal()).enqueue()
+    wait(days=1)
+    cancel_job(publish.id, actor="ada")
+    redrive_jobs([publish.id], actor="ada")
+    wait()
+    assert_waits_for_two_days(publish, wait)
+
+
 def test_job_that_an_operator_cancelled_stays_cancelled(work, wait, broken):
     broken.add(1)
     page = work.using(delay=DAY).enqueue(1)

@@ -7,6 +7,7 @@ import pytest
 from django.db import connection, transaction
 
 from django_pgbroker import (
+    AmbiguousDependency,
     CyclicDependency,
     Dependency,
     ForeignDependency,
@@ -25,12 +26,15 @@ from django_pgbroker import (
 )
 from django_pgbroker.models import Job, JobDependency, RunGroup
 from django_pgbroker.operations.enqueue import plans
+from django_pgbroker.registry import registry
 from django_pgbroker.testing import run_jobs
 from tests.domain.test_bounded_values import bounded
 
 pytestmark = pytest.mark.django_db
 
 received = {}
+
+POLICIES = ["cancel", "hold", "release"]
 
 
 @job("tests.shapes.step")
@@ -61,6 +65,10 @@ def approval(number):
     return {"kind": "signal", "name": f"approved-{number}", "deadline": 60}
 
 
+def named(name, depends_on=None):
+    return step.s().using_options(name=str(name), depends_on=depends_on)
+
+
 SHAPES = {
     "chains": lambda n: chord([step.s() | step.s() for _ in range(n)], step.s()),
     "chords in a chain": lambda n: chain(chord([step.s(), step.s()], step.s()) for _ in range(n)),
@@ -68,6 +76,13 @@ SHAPES = {
     "nested": lambda n: reduce(lambda inner, _: group(inner, step.s()), range(n), step.s()),
     "named groups": lambda n: group(group(step.s(), name=f"g{n}-{i}") for i in range(n)),
     "keys and tags": lambda n: group(step.s() | step.using(key=f"{n}-{i}", tags=["a"]).s() for i in range(n)),
+    "member names": lambda n: group(named(i, [str(i - 1)] if i else []) for i in range(n)),
+    "nested names": lambda n: group(group(named("a"), named("b", [Dependency("a", deadline=60)])) for _ in range(n)),
+    "linked keys": lambda n: group(
+        each
+        for i in range(n)
+        for each in (step.using(key=f"{n}-{i}").s(), waiting_for({"kind": "job", "key": f"{n}-{i}"}))
+    ),
     "signals": lambda n: group(step.s() | step.using(depends_on=approval(i)).s() for i in range(n)),
 }
 
@@ -77,7 +92,7 @@ def test_the_statements_do_not_grow_with_the_jobs(name):
     few, many = count_statements(SHAPES[name](2)), count_statements(SHAPES[name](300))
 
     assert few == many
-    assert many == 1 or name in ("keys and tags", "signals")
+    assert many == 1 or name in ("keys and tags", "signals", "member names", "nested names", "linked keys")
 
 
 def build(rng, numbers, expected, before, depth):
@@ -94,7 +109,7 @@ def build(rng, numbers, expected, before, depth):
     if kind == "chord":
         body, results = build(rng, numbers, expected, results, 0)
         return chord(parts, body), results
-    return chain(parts, on_failure=rng.choice(["cancel", "hold"])) if kind == "chain" else group(parts), results
+    return chain(parts, on_failure=rng.choice(POLICIES)) if kind == "chain" else group(parts), results
 
 
 @pytest.mark.parametrize(("seed", "batch"), [(seed, 3 if seed % 2 else 5_000) for seed in range(8)])
@@ -144,7 +159,9 @@ def test_a_step_after_empty_groups_waits_for_the_step_before_them(middle):
     assert last.status() is JobState.BLOCKED
 
 
-def test_own_dependencies_come_first_and_can_name_earlier_steps():
+@pytest.mark.parametrize("batch", [2, 5_000])
+def test_own_dependencies_come_first_and_can_name_earlier_steps(batch, monkeypatch):
+    monkeypatch.setattr(plans, "BATCH_JOBS", batch)
     outside = step.enqueue(1)
     members = [step.s(2).using_options(name="a"), step.s(3).using_options(depends_on=["a", outside])]
     flow = chain(
@@ -160,6 +177,26 @@ def test_own_dependencies_come_first_and_can_name_earlier_steps():
     assert find_group("first").progress().summary == "2 of 2 completed"
 
 
+def test_added_steps_name_stored_and_new_members():
+    @job("tests.shapes.split")
+    def split(ctx):
+        ctx.add(step.s(2).using_options(name="b", depends_on="a"), step.s(3).using_options(depends_on=["b", "a"]))
+
+    handle = group(step.s(1).using_options(name="a"), split.s()).enqueue()
+    run_jobs()
+    registry.forget("tests.shapes.split")
+
+    assert (received, handle.status()) == ({1: [], 2: [1, None], 3: [2, 1, None]}, GroupState.COMPLETED)
+
+
+def test_a_deferred_member_of_a_new_group_is_found_later():
+    later = Dependency({"kind": "job", "name": "b"}, deferred=True, deadline=60)
+    group(step.s(1).using_options(depends_on=later), step.s(2).using_options(name="b")).enqueue()
+    run_jobs()
+
+    assert received == {1: [2], 2: []}
+
+
 def waiting_for(target):
     return step.using(depends_on=target).s()
 
@@ -167,6 +204,9 @@ def waiting_for(target):
 REFUSED = {
     "own group": (SelfDependency, lambda _: group(waiting_for("g"), name="g")),
     "enclosing group": (SelfDependency, lambda _: group(step.s() | waiting_for("g"), name="g")),
+    "own callback": (CyclicDependency, lambda _: group(waiting_for("k"), on_ended=step.using(key="k").s())),
+    "ambiguous name": (AmbiguousDependency, lambda old: group(named(old.name), waiting_for(old.name))),
+    "another group's member": (MissingDependency, lambda _: group(group(named("a")), group(waiting_for("a")))),
     "later group": (MissingDependency, lambda _: waiting_for("g") | group(step.s(), name="g")),
     "parent": (CyclicDependency, lambda old: group(step.s() | waiting_for(old), parent=old)),
     "a later step's group": (CyclicDependency, lambda old: waiting_for(old) | step.using(group=old).s()),

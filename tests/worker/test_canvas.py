@@ -129,13 +129,14 @@ def test_chain_in_group_is_nested_group_with_result_of_last_step(add, run_until_
     assert (inner.parent.member_count, inner.parent.completed_count) == (2, 2)
 
 
-def test_release_chain_in_group_adds_only_its_last_job_as_member(add, fail, run_until_empty):
+def test_release_chain_in_group_is_one_member_that_its_last_job_decides(add, fail, run_until_empty):
     body = chord([chain(fail.s(), add.s(2), on_failure="release"), add.s(5)], add.s(0)).enqueue()
 
     run_until_empty()
 
     assert body.result() == 2 + 5
-    assert RunGroup.objects.get().member_count == 2
+    outer = RunGroup.objects.get(parent=None)
+    assert (outer.member_count, outer.completed_count) == (2, 2)
 
 
 def test_chain_ending_in_group_returns_results_of_that_group(add, collect, run_until_empty):

@@ -13,6 +13,7 @@ from django_pgbroker import (
     JobState,
     JobStopped,
     cancel_group,
+    cancel_jobs,
     chord,
     edit_job,
     find_group,
@@ -21,7 +22,7 @@ from django_pgbroker import (
     redrive_group,
     redrive_jobs,
 )
-from django_pgbroker.models import ArchivedJob, Job
+from django_pgbroker.models import ArchivedJob, AuditEntry, Job
 from django_pgbroker.operations.actions import job_batch
 from django_pgbroker.operations.workflows import group_closing, group_members
 from django_pgbroker.testing import run_jobs
@@ -220,6 +221,44 @@ def test_a_member_that_has_added_cannot_be_edited_and_adds_deleted_steps_again(d
     redrive_jobs([dead], actor="ada")
     run_jobs()
     assert read.calls == [1]
+
+
+def test_a_cancel_reaches_all_steps_of_a_chord_that_releases(declare, read):
+    @declare()
+    def split(ctx):
+        ctx.add(chord([read.using(delay=60).s(each) for each in range(3)], read.s(9), on_failure="release"))
+
+    handle = group(split.s(), name="document").enqueue()
+    run_jobs()
+    assert handle.progress().summary == "1 of 5 completed"
+
+    cancel_group("document", actor="ada")
+    run_jobs()
+    assert (Job.objects.count(), read.calls, handle.status()) == (0, [], GroupState.CANCELLED)
+
+
+def test_a_cancel_that_only_changes_the_status_is_reported_and_audited(read):
+    handle = group(group(read.s(1)), name="document").enqueue()
+    cancel_jobs(Job.objects.get().id, actor="ada")
+
+    assert cancel_group("document", actor="ada").changed == 1
+    assert (handle.status(), AuditEntry.objects.filter(action="group.cancel").count()) == (GroupState.CANCELLED, 1)
+
+
+def test_a_redrive_names_the_members_that_are_still_stopping(declare, read, start, gate):
+    @declare()
+    def slow():
+        gate.wait()
+
+    group(slow.s() | read.s(1), name="document").enqueue()
+    start()
+    gate.wait_until_arrived()
+    cancel_group("document", actor="ada")
+
+    report = redrive_group("document", actor="ada")
+
+    assert [each.job_id for each in report.refusals] == [Job.objects.get(state=JobState.RUNNING).id]
+    gate.open()
 
 
 def test_a_refused_redrive_in_the_background_leaves_the_group_cancelled(read):

@@ -38,7 +38,7 @@ class TargetKind(IntEnum):
 
 
 _BY_ID = frozenset({TargetKind.JOB, TargetKind.GROUP})
-_MAY_BE_DEFERRED = frozenset({TargetKind.MEMBER, TargetKind.KEY, TargetKind.GROUP_NAME})
+_NAMED = (TargetKind.MEMBER, TargetKind.KEY, TargetKind.GROUP_NAME)
 
 _MAX_REFERENCE_KEYS = 3
 
@@ -204,6 +204,13 @@ def read_dependencies(depends_on: object) -> tuple[Edge, ...]:
     return tuple(edges)
 
 
+def list_candidates(target: Target) -> list[Target]:
+    """Return the targets that a name can refer to, or none for a target that is not a name."""
+    if target.kind is TargetKind.TEXT:
+        return [Target(kind, name=target.name) for kind in _NAMED]
+    return [target] if target.kind in _NAMED else []
+
+
 def deduplicate_edges(edges: Iterable[Edge]) -> tuple[Edge, ...]:
     """Return one edge per target. Raise ``InvalidOption`` if a target appears twice with different options."""
     known: dict[Target, Edge] = {}
@@ -289,7 +296,7 @@ def _read_deferred(given: object, target: Target) -> bool:
         raise InvalidOption(
             f"A deferred dependency requires a reference, got the plain name {target}. Use {_REFERENCES}."
         )
-    if given and target.kind not in _MAY_BE_DEFERRED:
+    if given and target.kind not in _NAMED:
         raise InvalidOption(f"deferred=True does not apply to {target}. Remove it.")
     return given
 

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from django_pgbroker.domain.validation import NOT_GIVEN, TimeSpec
 from django_pgbroker.domain.workflows.completion import Completion
+from django_pgbroker.domain.workflows.dependencies import Target
 from django_pgbroker.domain.workflows.dependency_states import AtDeadline, Callback, OnFailure
 
 #: The name of an unnamed chain or group.
@@ -61,11 +62,16 @@ class PlanGroup:
 
 @dataclass(slots=True, eq=False)
 class PlanJob:
-    """The place of a job in the plan. Its own ``depends_on``, ``group``, ``name`` and ``key`` are not part of that."""
+    """The place of a job in the plan. Its own ``depends_on``, ``group``, ``name`` and ``key`` are not part of that.
+
+    Attributes:
+        named: The earlier nodes that the names in its ``depends_on`` can refer to.
+    """
 
     parent: PlanGroup | None = None
     edges: "tuple[PlanEdge, ...]" = ()
     rank: int = 0
+    named: "dict[Target, PlanJob | PlanGroup] | None" = None
     id: int | None = None
 
 

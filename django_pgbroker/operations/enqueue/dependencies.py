@@ -1,5 +1,6 @@
 """Lock and check the dependencies and the run group of new jobs, before they are inserted."""
 
+from collections import ChainMap
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import NamedTuple
@@ -16,7 +17,15 @@ from django_pgbroker.domain.errors import (
     SelfDependency,
 )
 from django_pgbroker.domain.job_spec import NewJob
-from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Links, Target, TargetKind, deduplicate_edges
+from django_pgbroker.domain.workflows.dependencies import (
+    NO_LINKS,
+    Edge,
+    Links,
+    Target,
+    TargetKind,
+    deduplicate_edges,
+    list_candidates,
+)
 from django_pgbroker.operations.databases import is_same_database
 from django_pgbroker.operations.workflows.signal_locks import lock_signals
 from django_pgbroker.store.errors import EnqueueConflict
@@ -33,8 +42,6 @@ from django_pgbroker.store.workflows.dependencies import (
 )
 from django_pgbroker.store.workflows.run_groups import find_run_group
 from django_pgbroker.tenancy import is_visible
-
-_NAMED = (TargetKind.MEMBER, TargetKind.KEY, TargetKind.GROUP_NAME)
 
 
 class CheckedBatch(NamedTuple):
@@ -59,11 +66,17 @@ def scope_of(job: NewJob) -> tuple[str, int | None] | None:
     return job.spec.tenant, links.group_id
 
 
-def check_links(gateway: CallerGateway, batch: Sequence[NewJob], own: LockedGroup | None = None) -> CheckedBatch:
+def check_links(
+    gateway: CallerGateway,
+    batch: Sequence[NewJob],
+    own: LockedGroup | None = None,
+    planned: Sequence[dict[Target, Target]] = (),
+) -> CheckedBatch:
     """Check jobs that share one scope. The locks keep the checks valid until the caller's transaction ends.
 
     Args:
         own: The jobs' run group, if the caller knows that it can't finish meanwhile. It may then be sealed.
+        planned: For each job, the names of jobs and groups that the same call inserts. Their IDs are negative.
 
     Raises:
         DependencyRefused: A dependency or the run group does not exist or rejects a job.
@@ -74,9 +87,9 @@ def check_links(gateway: CallerGateway, batch: Sequence[NewJob], own: LockedGrou
         return result
     first = next(iter(linked.values()))
     tenant, group_id = first.spec.tenant, (first.links or NO_LINKS).group_id
-    edges = _resolve_all(gateway, tenant, group_id, linked)
+    edges = _resolve_all(gateway, tenant, group_id, linked, planned)
     with _setting_error_index(first):
-        targets = {edge.target for own_edges in edges.values() for edge in own_edges}
+        targets = {edge.target for own_edges in edges.values() for edge in own_edges if not _is_planned(edge)}
         locked, parents, sent = _lock(gateway, tenant, None if own else group_id, targets)
     locked = locked or own
     checked: set[Target] = set()
@@ -140,23 +153,28 @@ def _lock(
 
 
 def _resolve_all(
-    gateway: CallerGateway, tenant: str, group_id: int | None, jobs: Mapping[int, NewJob]
+    gateway: CallerGateway,
+    tenant: str,
+    group_id: int | None,
+    jobs: Mapping[int, NewJob],
+    planned: Sequence[dict[Target, Target]],
 ) -> dict[int, tuple[Edge, ...]]:
     """Return each job's edges with names replaced by IDs. A deferred name that does not exist yet stays a name."""
     targets = {edge.target for job in jobs.values() for edge in (job.links or NO_LINKS).edges}
-    wanted = list({candidate for target in targets for candidate in _list_candidates(target, group_id)})
+    wanted = list({candidate for target in targets for candidate in list_candidates(target)})
     known = find_named_parents(gateway, tenant, group_id, wanted) if wanted else {}
     resolved = {}
     for position, job in jobs.items():
         links = job.links or NO_LINKS
         with _setting_error_index(job):
             _check_databases(gateway.alias, links)
-            resolved[position] = deduplicate_edges(_resolve(edge, known, tenant, group_id) for edge in links.edges)
+            names = ChainMap(planned[position], known) if planned else known
+            resolved[position] = deduplicate_edges(_resolve(edge, names, tenant, group_id) for edge in links.edges)
     return resolved
 
 
 def _resolve(edge: Edge, known: Mapping[Target, Target], tenant: str, group_id: int | None) -> Edge:
-    candidates = list(_list_candidates(edge.target, group_id))
+    candidates = list_candidates(edge.target)
     found = [candidate for candidate in candidates if candidate in known]
     if len(found) > 1:
         raise AmbiguousDependency(_explain_ambiguity(edge.target, found))
@@ -169,17 +187,6 @@ def _resolve(edge: Edge, known: Mapping[Target, Target], tenant: str, group_id: 
             f"A member of run group {group_id} cannot depend on its own group, because the group would never finish."
         )
     return edge
-
-
-def _list_candidates(target: Target, group_id: int | None) -> Iterable[Target]:
-    """Yield the targets that a name can refer to. Yield nothing for a target that is not a name."""
-    if target.kind in _NAMED:
-        yield target
-    elif target.kind is TargetKind.TEXT:
-        if group_id is not None:
-            yield Target(TargetKind.MEMBER, name=target.name)
-        yield Target(TargetKind.KEY, name=target.name)
-        yield Target(TargetKind.GROUP_NAME, name=target.name)
 
 
 def _explain_ambiguity(target: Target, candidates: Sequence[Target]) -> str:
@@ -224,8 +231,12 @@ def check_group(gateway: CallerGateway, tenant: str, group_id: int, locked: Lock
     return locked
 
 
+def _is_planned(edge: Edge) -> bool:
+    return (edge.target.id or 0) < 0
+
+
 def _check_parent(edge: Edge, parents: dict[Target, FoundParent], tenant: str) -> None:
-    if edge.target.kind not in {TargetKind.JOB, TargetKind.GROUP}:
+    if edge.target.kind not in {TargetKind.JOB, TargetKind.GROUP} or _is_planned(edge):
         return
     found = parents.get(edge.target)
     if found is None or not (found.tenant == tenant or is_visible(found.tenant)):
@@ -267,13 +278,13 @@ def _store_edge(
 ) -> StoredEdge:
     target = edge.target
     stored = StoredEdge(on_failure=edge.on_failure, deadline=edge.deadline, callback=edge.callback)
+    is_satisfied = target in parents and parents[target].is_completed
     match target.kind:
         case TargetKind.JOB:
-            return stored._replace(job_id=target.id, is_satisfied=parents[target].is_completed)
+            return stored._replace(job_id=target.id, is_satisfied=is_satisfied)
         case TargetKind.GROUP:
             # A callback waits for one specific outcome.
-            is_satisfied = edge.callback is None and parents[target].is_completed
-            return stored._replace(group_id=target.id, is_satisfied=is_satisfied)
+            return stored._replace(group_id=target.id, is_satisfied=is_satisfied and edge.callback is None)
         case TargetKind.SIGNAL:
             return stored._replace(signal=target.name, is_satisfied=target.name in sent)
         case TargetKind.KEY:

@@ -11,7 +11,7 @@ from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.validation import NOT_GIVEN
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Links, Target, TargetKind
 from django_pgbroker.domain.workflows.plan import GENERATED_NAME, Plan, PlanGroup, PlanJob
-from django_pgbroker.operations.enqueue.dependencies import check_group, check_links
+from django_pgbroker.operations.enqueue.dependencies import check_group, check_links, scope_of
 from django_pgbroker.operations.enqueue.insert import BATCH_CHARACTERS, BATCH_JOBS, refusing_taken_names
 from django_pgbroker.runtime.names import create_missing_names, create_missing_tenant
 from django_pgbroker.store.errors import EnqueueConflict, find_constraint
@@ -30,12 +30,10 @@ from django_pgbroker.store.workflows.plans import PlanBatch, insert_batch
 
 @dataclass(slots=True)
 class _Batch:
-    """Consecutive nodes. ``scope`` is the run group that their own dependencies are checked in, if they have any."""
+    """Consecutive nodes, which one statement inserts."""
 
     groups: list[PlanGroup] = field(default_factory=list)
     jobs: dict[PlanJob, NewJob] = field(default_factory=dict)
-    has_checks: bool = False
-    scope: PlanGroup | int | None = None
 
 
 def insert_plan(gateway: CallerGateway, jobs: Sequence[NewJob], plan: Plan) -> list[int]:
@@ -63,7 +61,7 @@ def insert_plan(gateway: CallerGateway, jobs: Sequence[NewJob], plan: Plan) -> l
 
 def has_late_checks(jobs: Sequence[NewJob], plan: Plan) -> bool:
     """Return whether a part of the plan can only be checked after another is inserted."""
-    has_later = any(batch.has_checks for batch in islice(_split(jobs, plan), 1, None))
+    has_later = any(scope_of(job) for batch in islice(_split(jobs, plan), 1, None) for job in batch.jobs.values())
     return has_later or bool(_list_joined(jobs, plan))
 
 
@@ -80,94 +78,95 @@ def _has_links(links: Links | None) -> bool:
 
 
 def _split(jobs: Sequence[NewJob], plan: Plan) -> Iterator[_Batch]:
-    """Split the nodes so that each job's own dependencies can be checked before its batch is inserted.
-
-    A job that refers to a name in the plan needs that node, and its own group, in the database. All other dependencies
-    are outside the plan, so jobs of different new groups can be checked together.
-    """
     batch, size, remaining = _Batch(), 0, iter(jobs)
-    names: set[str | None] = set()
-    unstored: set[str | PlanGroup | None] = set()
     for node in plan.nodes:
-        is_full = len(batch.groups) + len(batch.jobs) >= BATCH_JOBS or size > BATCH_CHARACTERS
-        job, scope, has_checks = None, None, False
-        if isinstance(node, PlanJob):
-            links = (job := next(remaining)).links or NO_LINKS
-            if has_checks := bool(links.edges or links.group_id):
-                targets = [edge.target for edge in links.edges if edge.target.kind is not TargetKind.SIGNAL]
-                wanted = {name for target in targets for name in (target.name, target.group) if name}
-                # An existing group can have members that the plan doesn't know.
-                may_name_member = any(each.kind is TargetKind.MEMBER and not each.group for each in targets) or bool(
-                    wanted and node.parent is plan.own_group
-                )
-                scope = links.group_id or (node.parent if wanted & names or may_name_member else None)
-                is_full |= bool(wanted & unstored) or (scope is not None and scope in unstored)
-                is_full |= batch.has_checks and scope != batch.scope
-        if is_full:
+        if len(batch.groups) + len(batch.jobs) >= BATCH_JOBS or size > BATCH_CHARACTERS:
             yield batch
-            batch, size, unstored = _Batch(), 0, set()
+            batch, size = _Batch(), 0
         if isinstance(node, PlanGroup):
             batch.groups.append(node)
-            names.add(node.name)
-            unstored.update((node, node.name))
-        elif job is not None:
-            batch.jobs[node] = job
+        else:
+            job = batch.jobs[node] = next(remaining)
             size += len(job.arguments) + len(job.headers or "")
-            if has_checks:
-                batch.has_checks, batch.scope = True, scope
-            if links.name or links.key:
-                names.update((links.name, links.key))
-                unstored.update((links.name, links.key))
     yield batch
 
 
 def _store_batch(gateway: CallerGateway, plan: Plan, batch: _Batch, *, is_first: bool) -> None:
-    linked = [node for node, job in batch.jobs.items() if _has_links(job.links)]
-    edges, failed = _check_batch(gateway, plan, batch, linked) if linked else ([], set())
+    own = _OwnEdges(gateway, plan, batch)
     deltas = {group: 0 for group in batch.groups if not (group.members or group.is_open)}
     if is_first:
         deltas |= {each: each.members for each in (plan.own_group, *plan.open_groups.values()) if each and each.members}
     # Results are in the order of the edges, where a job's own dependencies come first.
-    later = dict.fromkeys(node for node, own in zip(linked, edges, strict=True) if own and node.edges)
+    later = dict.fromkeys(node for node, edges in own.edges.items() if edges and node.edges)
     waiting = [node for node in batch.jobs if node not in later]
     _insert(gateway, plan, PlanBatch(batch.groups, batch.jobs, waiting, deltas))
-    if linked:
-        stored = [(node.id or 0, _in_group(batch.jobs[node], node.parent)) for node in linked]
-        link_jobs(gateway, [(*each, own) for each, own in zip(stored, edges, strict=True)], failed)
+    if own.edges:
+        linked = [(node.id or 0, _in_group(batch.jobs[node], node.parent), own.with_ids(node)) for node in own.edges]
+        link_jobs(gateway, linked, own.failed)
     if later:
         _insert(gateway, plan, PlanBatch((), {}, list(later), {}))
 
 
-def _check_batch(
-    gateway: CallerGateway, plan: Plan, batch: _Batch, linked: Sequence[PlanJob]
-) -> tuple[list[list[StoredEdge]], set[Target]]:
-    """Check the jobs' own dependencies, and add them to ``unmet``. Return their edges, and the parents that failed."""
-    scope = batch.scope if isinstance(batch.scope, PlanGroup) else None
-    jobs = [batch.jobs[node] for node in linked]
-    checked = check_links(
-        gateway,
-        [_in_group(job, scope) if job.links and job.links.edges else job for job in jobs],
-        LockedGroup(scope.id or 0, scope.name, plan.tenant) if scope else None,
-    )
-    edges = []
-    for node, job, result, own in zip(linked, jobs, checked.jobs, checked.edges, strict=True):
-        edges.append(kept := [edge for edge in own if not _is_planned(edge, node)])
-        batch.jobs[node] = job._replace(spec=job.spec._replace(unmet=result.spec.unmet - len(own) + len(kept)))
-        if job.links and job.links.group_id:
-            node.parent = PlanGroup("", id=job.links.group_id)
-    return edges, checked.failed
+class _OwnEdges:
+    """Check the links that a batch's jobs have beside the plan, and add their dependencies to ``unmet``.
 
+    Attributes:
+        edges: Those of each job with links. Until the batch is inserted, a node of the plan has a negative ID.
+        failed: The parents that have failed.
+    """
 
-def _is_planned(edge: StoredEdge, node: PlanJob) -> bool:
-    """Return whether a job's own dependency repeats one that the plan gives it."""
-    for target, on_failure, *_ in node.edges:
-        if target.id and target.id == (edge.job_id if isinstance(target, PlanJob) else edge.group_id):
-            if (edge.on_failure, edge.deadline) != (on_failure, NOT_GIVEN):
-                raise InvalidOption(
-                    "depends_on lists the previous step with another policy or a deadline. Remove it from depends_on."
+    def __init__(self, gateway: CallerGateway, plan: Plan, batch: _Batch) -> None:
+        self.edges: dict[PlanJob, list[StoredEdge]] = {}
+        self.failed: set[Target] = set()
+        self._nodes: dict[int, PlanJob | PlanGroup] = {}
+        # A new group is no scope, because nothing outside the plan can refer to it.
+        scopes: dict[int | None, list[PlanJob]] = {}
+        own = plan.own_group and LockedGroup(plan.own_group.id or 0, plan.own_group.name, plan.tenant)
+        for node, job in batch.jobs.items():
+            if job.links and _has_links(job.links):
+                is_added = own and job.links.edges and node.parent is plan.own_group
+                scopes.setdefault(own.id if own and is_added else job.links.group_id, []).append(node)
+        for group_id, nodes in scopes.items():
+            jobs = [_in_group(batch.jobs[node], PlanGroup("", id=group_id)) for node in nodes]
+            planned = [{name: self._refer(each) for name, each in (node.named or {}).items()} for node in nodes]
+            checked = check_links(gateway, jobs, own if own and own.id == group_id else None, planned)
+            self.failed |= checked.failed
+            for node, result, edges in zip(nodes, checked.jobs, checked.edges, strict=True):
+                job = batch.jobs[node]
+                kept = self.edges[node] = [edge for edge in edges if not self._is_repeated(edge, node)]
+                batch.jobs[node] = job._replace(
+                    spec=job.spec._replace(unmet=result.spec.unmet - len(edges) + len(kept))
                 )
-            return True
-    return False
+                if job.links and job.links.group_id:
+                    node.parent = PlanGroup("", id=job.links.group_id)
+
+    def with_ids(self, node: PlanJob) -> list[StoredEdge]:
+        """Return the edges of a job that has been inserted."""
+        return [
+            edge._replace(**{"job_id" if edge.job_id else "group_id": target.id})
+            if (target := self._find(edge))
+            else edge
+            for edge in self.edges[node]
+        ]
+
+    def _refer(self, node: PlanJob | PlanGroup) -> Target:
+        self._nodes[-id(node)] = node
+        return Target(TargetKind.JOB if isinstance(node, PlanJob) else TargetKind.GROUP, -id(node))
+
+    def _find(self, edge: StoredEdge) -> PlanJob | PlanGroup | None:
+        return self._nodes.get(edge.job_id or edge.group_id or 0)
+
+    def _is_repeated(self, edge: StoredEdge, node: PlanJob) -> bool:
+        """Return whether a job's own dependency is one that the plan gives it."""
+        for target, on_failure, *_ in node.edges:
+            edge_id = edge.job_id if isinstance(target, PlanJob) else edge.group_id
+            if edge_id and edge_id in (target.id, -id(target)):
+                if (edge.on_failure, edge.deadline) != (on_failure, NOT_GIVEN):
+                    raise InvalidOption(
+                        "depends_on lists the previous step with another policy or a deadline. Remove it there."
+                    )
+                return True
+        return False
 
 
 def _in_group(job: NewJob, group: PlanGroup | None) -> NewJob:

@@ -61,8 +61,7 @@ class Additions:
         if self._claim.run_group_id is None:
             raise InvalidOption(
                 f"ctx.add() adds to the job's run group, but job {self._claim.id} isn't in one. Enqueue it as "
-                "group(job.s(...)), or as group(job.s(...)) | next_step if a step must wait for what it adds. "
-                'In a chain with on_failure="release", only the last step is in the group around it.'
+                "group(job.s(...)), or as group(job.s(...)) | next_step if a step must wait for what it adds."
             )
         gateway, call = open_caller_gateway(self._database), _Call(position)
         connection = gateway.connection

@@ -209,7 +209,7 @@ def group(
     """Return a workflow whose steps run in parallel in a run group.
 
     In a chain, the next step waits for the whole group. A chain or chord inside a group becomes a nested run group and
-    counts as one member. If it has `on_failure="release"`, only its last job is a member.
+    counts as one member. If it has `on_failure="release"`, only its last step must complete.
 
     Args:
         *steps: Signatures, chains, chords or groups, or a single iterable of them. An empty group completes

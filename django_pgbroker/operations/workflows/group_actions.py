@@ -7,7 +7,7 @@ from typing import Any
 from django.db import OperationalError
 
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.action_report import ActionReport
+from django_pgbroker.domain.action_report import ActionReport, Refusal, RefusalKind
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import ActionRefused
 from django_pgbroker.domain.workflows.dependency_states import GroupState
@@ -30,7 +30,7 @@ from django_pgbroker.operations.workflows.group_members import (
     enqueue_group_job,
     estimate_members,
 )
-from django_pgbroker.store.workflows.queries import FoundGroup
+from django_pgbroker.store.workflows.queries import FoundGroup, find_live_members
 from django_pgbroker.store.workflows.run_groups import (
     begin_seal,
     mark_cancelled,
@@ -81,10 +81,10 @@ def cancel_group(
     action = actions.CANCEL_GROUP
     run, group = _resolve_and_authorize(action, meant, actor, reason, source, using, tenant)
     with wrapping_errors(action):
-        report, is_changed = _cancel(run, group, in_background)
-        if not is_changed:
-            _audit_members(run, group, report)
-    if is_changed and not _has_effect(report):
+        report, changes = _cancel(run, group, in_background)
+        if not any(changes):
+            _audit_members(run, group, report, is_marked=bool(changes))
+    if changes and not _has_effect(report):
         return ActionReport(action.name, changed=1)
     return _require_effect(report, f"Run group {group.name!r} is sealed and has no waiting or running members.")
 
@@ -124,7 +124,8 @@ def redrive_group(
     run, group = _resolve_and_authorize(action, meant, actor, reason, source, using, tenant)
     with wrapping_errors(action):
         options = {"keep_attempts": keep_attempts} | ({"force": True} if force else {})
-        report = _change(run, options, group, in_background)
+        stopping = _refuse_stopping(run, group)
+        report = _change(run, options, group, in_background) + stopping
         _audit_members(run, group, report)
     return _require_effect(report, f"Run group {group.name!r} has no dead, cancelled or expired members.")
 
@@ -181,12 +182,15 @@ def _resolve_and_authorize(  # noqa: PLR0917
     return ActionRun(action, requester, gateway), group
 
 
-def _cancel(run: ActionRun, group: FoundGroup, in_background: bool | None) -> tuple[ActionReport, bool]:
-    """Return the report on the members, and whether a group changed. A job does whatever is locked for too long."""
+def _cancel(
+    run: ActionRun, group: FoundGroup, in_background: bool | None
+) -> tuple[ActionReport, list[Mapping[str, Any]]]:
+    """Return the report on the members, and the changes to groups. A job does whatever is locked for too long."""
     report, changes = ActionReport(run.action.name), []
 
     def record(after: Mapping[str, Any]) -> None:
-        _write_audit(run, group, after)
+        if after:
+            _write_audit(run, group, after)
         changes.append(after)
 
     try:
@@ -202,7 +206,15 @@ def _cancel(run: ActionRun, group: FoundGroup, in_background: bool | None) -> tu
     if blocked and not report.background_job_id:
         job = _change(run, {}, group, in_background=True)
         report = replace(report, background_job_id=job.background_job_id, blocked_reason=job.blocked_reason)
-    return report, bool(changes)
+    return report, changes
+
+
+def _refuse_stopping(run: ActionRun, group: FoundGroup) -> ActionReport:
+    """The running members of a cancelled group are about to be cancelled, too late for this redrive."""
+    ids = find_live_members(run.gateway, group.id)[0] if group.state is GroupState.CANCELLED else []
+    reason = "still stopping after the cancellation; redrive the group again when it has stopped"
+    refusals = tuple(Refusal(each, RefusalKind.WRONG_STATE, reason) for each in ids)
+    return ActionReport(run.action.name, refused=len(ids), refusals=refusals)
 
 
 def _target(group: FoundGroup) -> dict[str, int | str]:
@@ -214,9 +226,9 @@ def _write_audit(run: ActionRun, group: FoundGroup, after: Mapping[str, Any], co
     run.audit(_target(group), before, after, count=count, tenant=group.tenant)
 
 
-def _audit_members(run: ActionRun, group: FoundGroup, report: ActionReport) -> None:
+def _audit_members(run: ActionRun, group: FoundGroup, report: ActionReport, *, is_marked: bool = False) -> None:
     """Write the group's own audit entry. The batches before it are recorded as actions on jobs."""
-    if not (report.changed or report.background_job_id):
+    if not (report.changed or report.background_job_id or is_marked):
         return
     after = {"background_job": report.background_job_id} if report.background_job_id else {"jobs": report.changed}
     _write_audit(run, group, after, max(report.changed, 1))

@@ -38,6 +38,8 @@ def close_groups(
 ) -> OperationalError | None:
     """Cancel a group and its nested groups, but not their members. ``on_change`` is called inside the transactions.
 
+    It receives the groups that were sealed or now need all members, which is none if they only show as cancelled.
+
     The intent to seal is committed first, so that sealing only waits for transactions that are already adding members.
     That commit records the whole cancellation, because a producer or a maintenance task may seal first.
 
@@ -47,9 +49,9 @@ def close_groups(
     reason = ": ".join(filter(None, (f"cancelled by {actor.name}", actor.reason)))
 
     def record(group_ids: list[int], closed: Collection[int]) -> None:
-        mark_cancelled(gateway, group_ids)
+        is_marked = mark_cancelled(gateway, group_ids)
         changes = {"sealed": sorted(closed), "need_all": require_all_members(gateway, group_ids)}
-        if after := {change: ids for change, ids in changes.items() if ids}:
+        if (after := {change: ids for change, ids in changes.items() if ids}) or is_marked:
             on_change(after)
 
     sealing = set[int]()

@@ -11,8 +11,9 @@ from django_pgbroker.domain.errors import ForeignDependency, InvalidOption
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.options import NO_OPTIONS
 from django_pgbroker.domain.workflows.dependencies import MAX_EDGES, NO_LINKS, read_failure_policy, read_links
-from django_pgbroker.domain.workflows.dependency_states import Callback
+from django_pgbroker.domain.workflows.dependency_states import Callback, OnFailure
 from django_pgbroker.domain.workflows.plan import GroupSpec, Plan, PlanEdge, PlanGroup, PlanJob
+from django_pgbroker.domain.workflows.plan_names import PlanNames
 from django_pgbroker.operations.databases import alias_for_tenant, open_caller_gateway
 from django_pgbroker.operations.enqueue.pipeline import committing_with_receivers, run_pipeline
 from django_pgbroker.operations.enqueue.prepare import NO_ARGUMENTS, prepare_job, resolve_options
@@ -32,7 +33,7 @@ type Node = PlanJob | PlanGroup
 class _Place(NamedTuple):
     """Where a step goes. Its first jobs depend on ``after``, and it becomes a member of ``within``.
 
-    ``tenant`` is that of the enclosing group, even for a step that isn't a member.
+    ``tenant`` is that of the enclosing group, even for a callback, which isn't a member.
     """
 
     after: Edges = ()
@@ -77,6 +78,7 @@ class Planner:
         #: The number of jobs so far that aren't callbacks.
         self._steps = 0
         self._last_is_group: dict[PlanGroup, bool] = {}
+        self._names = PlanNames()
 
     def add(self, step: Step, after: Edges = ()) -> Node:
         """Add a step, to the plan's ``own_group`` if it has one, and return its last node."""
@@ -124,12 +126,13 @@ class Planner:
         return self._visit_in_order(steps, step.on_failure, place)
 
     def _visit_in_order(self, steps: tuple[Step, ...], on_failure: str, place: _Place) -> _Visit:
-        """In a group, the steps form a nested group. With ``release``, only the last one is a member."""
+        """In a group, the steps form a nested group. With ``release``, only the last one decides its outcome."""
         (after, within, tenant), policy, own = place, read_failure_policy(on_failure), None
-        inner = within if len(steps) == 1 else None
-        if within is not None and inner is None and on_failure != "release":
-            spec = read_group(f"chain:{uuid4()}", tenant=tenant)._replace(is_chain=True)
-            within = inner = own = self.add_group(spec, within, {})
+        inner = within
+        if within is not None and len(steps) > 1:
+            within = inner = own = self._add_chain(within, tenant, "all")
+            if policy is OnFailure.RELEASE:
+                inner = self._add_chain(own, tenant, "all_finished")
         ends: tuple[Node, ...] = ()
         for number, step in enumerate(steps, 1):
             before = self._steps
@@ -140,6 +143,10 @@ class Planner:
             if len(ends) > MAX_EDGES:
                 raise InvalidOption(f"A chain can have at most {MAX_EDGES:,} empty groups in a row. Leave them out.")
         return (own,) if own else ends
+
+    def _add_chain(self, parent: PlanGroup, tenant: str | None, completion: str) -> PlanGroup:
+        spec = read_group(f"chain:{uuid4()}", completion, tenant=tenant)
+        return self.add_group(spec._replace(is_chain=True), parent, {})
 
     def _visit_group(self, step: Group, place: _Place) -> _Visit:
         after, parent, tenant = place
@@ -171,6 +178,7 @@ class Planner:
         if parent is not None:
             parent.members += 1
         self.plan.nodes.append(group := PlanGroup(spec.name, spec, parent, rank=self._rank(parent, is_group=True)))
+        self._names.add_group(group)
         for outcome, signature in callbacks.items():
             self._add_job(signature, _Place((PlanEdge(group, callback=outcome),), None, spec.tenant))
         return group
@@ -182,14 +190,15 @@ class Planner:
                 "A step of group() cannot set group= because it already belongs to that run group. Remove group=."
             )
         own = None if options is NO_OPTIONS else read_links(options, is_member=within is not None)
-        links = own or NO_LINKS
+        node = PlanJob(within, after, self._rank(within, is_group=False))
+        links = self._names.add_job(node, own, getattr(within or options.group, "name", None)) if own else NO_LINKS
         links = links if links.tenant or not tenant else links._replace(tenant=tenant)
         job = prepare_job(step.job_type, step.arguments, options, plan.using, links, own_headers=self._own_headers)
         self._check_tenant(job.spec.tenant, "a job of type", job.spec.job_type)
         self._jobs.append(job._replace(spec=job.spec._replace(unmet=len(after))) if after else job)
         if within is not None:
             within.members += own is None  # A job with links of its own is counted when they are stored.
-        plan.nodes.append(node := PlanJob(within, after, self._rank(within, is_group=False)))
+        plan.nodes.append(node)
         plan.jobs.append(node)
         return node
 

@@ -79,11 +79,11 @@ def require_all_members(gateway: CallerGateway | Gateway, ids: Iterable[int]) ->
     return sorted(int(each) for (each,) in gateway.fetch("require_all_members", {"ids": array_of_integers(ids)}))
 
 
-def mark_cancelled(gateway: CallerGateway | Gateway, ids: Iterable[int], *, even_if_failed: bool = False) -> None:
-    """Make open groups show as cancelled. That changes nothing for their members or dependents."""
+def mark_cancelled(gateway: CallerGateway | Gateway, ids: Iterable[int], *, even_if_failed: bool = False) -> int:
+    """Make open groups show as cancelled, and return how many didn't. Their members and dependents are unaffected."""
     states = [GroupState.OPEN, GroupState.FAILED] if even_if_failed else [GroupState.OPEN]
     params: Params = {"ids": array_of_integers(ids), "is_cancelled": True, "states": array_of_integers(states)}
-    gateway.execute("mark_cancelled", params)
+    return gateway.execute("mark_cancelled", params)
 
 
 def unmark_cancelled(gateway: CallerGateway, ids: Iterable[int]) -> None:
