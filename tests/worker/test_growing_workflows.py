@@ -241,8 +241,10 @@ def test_a_cancel_that_only_changes_the_status_is_reported_and_audited(read):
     handle = group(group(read.s(1)), name="document").enqueue()
     cancel_jobs(Job.objects.get().id, actor="ada")
 
-    assert cancel_group("document", actor="ada").changed == 1
-    assert (handle.status(), AuditEntry.objects.filter(action="group.cancel").count()) == (GroupState.CANCELLED, 1)
+    report = cancel_group("document", actor="ada")
+
+    assert (report.changed, handle.status()) == (1, GroupState.CANCELLED)
+    assert AuditEntry.objects.filter(action=report.action).count() == 1
 
 
 def test_a_redrive_names_the_members_that_are_still_stopping(declare, read, start, gate):

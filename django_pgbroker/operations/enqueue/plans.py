@@ -143,9 +143,7 @@ class _OwnEdges:
     def with_ids(self, node: PlanJob) -> list[StoredEdge]:
         """Return the edges of a job that has been inserted."""
         return [
-            edge._replace(**{"job_id" if edge.job_id else "group_id": target.id})
-            if (target := self._find(edge))
-            else edge
+            edge._replace(job_id=self._find_id(edge.job_id), group_id=self._find_id(edge.group_id))
             for edge in self.edges[node]
         ]
 
@@ -153,8 +151,8 @@ class _OwnEdges:
         self._nodes[-id(node)] = node
         return Target(TargetKind.JOB if isinstance(node, PlanJob) else TargetKind.GROUP, -id(node))
 
-    def _find(self, edge: StoredEdge) -> PlanJob | PlanGroup | None:
-        return self._nodes.get(edge.job_id or edge.group_id or 0)
+    def _find_id(self, given: int | None) -> int | None:
+        return self._nodes[given].id if given in self._nodes else given
 
     def _is_repeated(self, edge: StoredEdge, node: PlanJob) -> bool:
         """Return whether a job's own dependency is one that the plan gives it."""

@@ -16,6 +16,7 @@ from django_pgbroker.operations.actions.job_batch import BATCH, JobChange
 from django_pgbroker.operations.actions.permissions import is_allowed
 from django_pgbroker.operations.databases import committing, open_caller_gateway
 from django_pgbroker.operations.workflows.group_closing import LOCK_TIMEOUT_MILLISECONDS, close_groups, find_group_ids
+from django_pgbroker.operations.workflows.run_group_handle import MAX_DELTAS
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.job_locks import find_cutoff
 from django_pgbroker.store.workflows.queries import (
@@ -31,9 +32,6 @@ MEMBER_ACTIONS = {CANCEL_GROUP.name: CANCEL_JOB, REDRIVE_GROUP.name: REDRIVE_JOB
 
 #: The number of finished members that one step scans for jobs to redrive.
 SCANNED_MEMBERS = 5_000
-
-#: The maximum number of unaggregated deltas that are added to each group's counts.
-_MAX_DELTAS = 10_000
 
 #: How long the built-in job waits if a transaction that is adding members keeps it from sealing a group.
 _BLOCKED_SECONDS = 1
@@ -83,7 +81,7 @@ def _keep_members_cancelled(change: JobChange, group_ids: Sequence[int], on_step
         return is_allowed(change.actor, change.action, queue=queue, tenant=tenant)
 
     gateway, kept = change.gateway, 0
-    counts = count_group_members(gateway, group_ids, _MAX_DELTAS)
+    counts = count_group_members(gateway, group_ids, MAX_DELTAS)
     for ids in _walk_failed(gateway, [each for each, own in counts.items() if own.cancelled or not own.is_exact], None):
         on_step()
         with gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):
@@ -122,7 +120,7 @@ def _redrive_members(
 
 def estimate_members(change: JobChange, group_id: int) -> tuple[int, bool]:
     """Return the number of members to change according to the groups' counters, and whether it is exact."""
-    counts = count_group_members(change.gateway, find_group_ids(change.gateway, group_id), _MAX_DELTAS).values()
+    counts = count_group_members(change.gateway, find_group_ids(change.gateway, group_id), MAX_DELTAS).values()
     found = sum(each.open if change.action is CANCEL_GROUP else each.finished - each.completed for each in counts)
     return found, all(each.is_exact for each in counts)
 

@@ -21,6 +21,7 @@ from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page, read_page
 from django_pgbroker.operations.queries.lookups import find_tenant
 from django_pgbroker.operations.workflows.group_lookup import resolve_group
+from django_pgbroker.operations.workflows.run_group_handle import MAX_DELTAS
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows import queries
 
@@ -30,8 +31,6 @@ SHOWN_ROWS = 20
 #: The limit for counting unfinished members by state.
 MAX_COUNTED = 10_000
 
-#: The maximum number of unaggregated deltas that are added to each group's counts.
-MAX_DELTAS = 10_000
 
 #: The number of nested groups that one statement reads to count the jobs of a list of groups.
 MAX_NESTED_READ = 500_000
