@@ -1,19 +1,22 @@
 """The email backend, which enqueues messages, and creates the real backend that delivers them."""
 
-import asyncio
+import inspect
 import logging
 from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from functools import cached_property
+from traceback import walk_stack
 from typing import Any
 
 from django.conf import settings
+from django.core.exceptions import SynchronousOnlyOperation
 from django.core.mail import EmailMessage
 from django.core.mail.backends import locmem
 from django.core.mail.backends.base import BaseEmailBackend
 from django.db import Error as DatabaseError
 from django.db import connections
+from django.utils.asyncio import async_unsafe
 from django.utils.module_loading import import_string
 from django.views.decorators.debug import sensitive_variables
 
@@ -25,17 +28,21 @@ from django_pgbroker.domain.options import NO_OPTIONS
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.mail.messages import StoredMessage, check_envelope, dump_message
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.direct_mail import EnqueueingBackend
 from django_pgbroker.runtime.sent_messages import is_recording
 
 _prepare_job = lazy_function("django_pgbroker.operations.enqueue.prepare.prepare_job")
 _enqueue_jobs = lazy_function("django_pgbroker.operations.enqueue.api.enqueue_jobs")
 
+#: The modules and names of the functions whose mail must arrive without a worker or a commit.
+_REPORTERS = {("django.core.mail", "mail_admins"), ("django.core.mail", "mail_managers"), ("logging", "handle")}
 
-class EmailBackend(BaseEmailBackend):
+
+class EmailBackend(BaseEmailBackend, EnqueueingBackend):
     """An email backend that enqueues a job for each message, in your current transaction.
 
-    Workers deliver the messages through the backend in `PGBROKER["EMAIL_BACKEND"]`, which defaults to SMTP. Alerts,
-    `mail_admins()`, `mail_managers()` and connections with their own arguments use that backend directly.
+    Workers deliver the messages through the backend in `PGBROKER["EMAIL_BACKEND"]`, which defaults to SMTP. Alerts, log
+    handlers, `mail_admins()`, `mail_managers()` and connections with their own options use that backend directly.
 
     Args:
         fail_silently: Return 0 if the messages can't be stored. It doesn't affect their delivery by a worker.
@@ -48,6 +55,10 @@ class EmailBackend(BaseEmailBackend):
         ```
     """
 
+    alias: str | None = None
+    fail_silently = False
+    _path = ""
+
     @sensitive_variables()
     def __init__(self, fail_silently: bool = False, *, backend: str | None = None, **options: Any) -> None:
         super().__init__()
@@ -56,6 +67,15 @@ class EmailBackend(BaseEmailBackend):
         self._path = backend or get_settings().email_backend
         self._options = options
         self._has_own_arguments = _has_own_arguments(self.alias, {"backend": backend, **options})
+
+    @sensitive_variables()
+    def __setattr__(self, name: str, value: Any) -> None:
+        """Treat an attribute of the real backend, such as ``host``, like an argument of the constructor."""
+        super().__setattr__(name, value)
+        is_own = name.startswith("_") or hasattr(EmailBackend, name)
+        if self._path and not is_own and hasattr(self._real_backend, name):
+            setattr(self._real_backend, name, value)
+            self._has_own_arguments = True
 
     @sensitive_variables()
     def create_real_backend(self, *, fail_silently: bool = False) -> Any:
@@ -87,17 +107,17 @@ class EmailBackend(BaseEmailBackend):
     @sensitive_variables()
     def send_messages(self, email_messages: Iterable[EmailMessage]) -> int:
         """Return the number of messages that were enqueued or sent. If one is invalid, none is enqueued."""
-        direct, jobs = [], []
-        for message in email_messages or ():
-            if isinstance(message, StoredMessage):
-                raise self._explain_loop()
-            if self._has_own_arguments or _reports_problem(message):
-                direct.append(message)
-            elif message.recipients():
+        messages = list(email_messages or ())
+        if any(isinstance(message, StoredMessage) for message in messages):
+            raise self._explain_loop()
+        if self._has_own_arguments or _is_reporting_problem():
+            return self._real_backend.send_messages(messages) or 0
+        jobs = []
+        for message in messages:
+            if message.recipients():
                 check_envelope(message, self._real_backend)
                 jobs.append({"mailer": self.alias, **dump_message(message)})
-        sent = self._real_backend.send_messages(direct) if direct else 0
-        return (sent or 0) + (self._enqueue(jobs) if jobs else 0)
+        return self._enqueue(jobs) if jobs else 0
 
     @sensitive_variables()
     def _enqueue(self, jobs: Sequence[Mapping[str, Any]]) -> int:
@@ -107,7 +127,7 @@ class EmailBackend(BaseEmailBackend):
                 "PGBROKER['EMAIL_BACKEND'] to the path of the backend that delivers them."
             )
         try:
-            if _is_in_event_loop():
+            if not _can_query():
                 # Async code can call send_mail() with other backends. It has no transaction to join.
                 with ThreadPoolExecutor(1, "pgbroker-mail") as executor:
                     executor.submit(copy_context().run, self._store_and_disconnect, jobs).result()
@@ -155,30 +175,18 @@ def _has_own_arguments(alias: str | None, options: Mapping[str, Any]) -> bool:
     )
 
 
-def _reports_problem(message: EmailMessage) -> bool:
-    """Recognize mail that must arrive without a worker or a commit.
-
-    That is mail from a handler of our own log records, and that of ``mail_admins()`` and ``mail_managers()``, which
-    Django uses for errors and broken links. They leave no mark on a message, so it is recognized by its fields.
-    """
-    if telemetry.report_correlation_id.get() is not None:
-        return True
-    return (
-        message.from_email == settings.SERVER_EMAIL
-        and str(message.subject).startswith(str(settings.EMAIL_SUBJECT_PREFIX))
-        and not (message.cc or message.bcc)
-        and _list_addresses(message.to) in map(_list_addresses, (settings.ADMINS, settings.MANAGERS))
+def _is_reporting_problem() -> bool:
+    """Django leaves no mark on an error report, so look for its sender among the callers."""
+    return telemetry.report_correlation_id.get() is not None or any(
+        (frame.f_globals.get("__name__"), frame.f_code.co_name) in _REPORTERS
+        for frame, _ in walk_stack(inspect.currentframe())
     )
 
 
-def _list_addresses(people: Iterable[Any]) -> list[str]:
-    """Before Django 6.0, ``ADMINS`` and ``MANAGERS`` contain (name, address) pairs."""
-    return [str(each[-1] if isinstance(each, list | tuple) else each) for each in people]
-
-
-def _is_in_event_loop() -> bool:
+def _can_query() -> bool:
+    """Ask Django, which allows queries in an event loop with ``DJANGO_ALLOW_ASYNC_UNSAFE``."""
     try:
-        asyncio.get_running_loop()
-    except RuntimeError:
+        async_unsafe(lambda: None)()
+    except SynchronousOnlyOperation:
         return False
     return True

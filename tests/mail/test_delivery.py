@@ -217,8 +217,19 @@ def test_a_connection_with_its_own_login_sends_directly(server):
 
 
 @both_styles
+def test_a_connection_with_changed_attributes_sends_directly(server):
+    shared = mail.get_connection()
+    shared.username, shared.password = "ada", "s3cret"
+
+    assert send(connection=shared) == 1
+    assert (len(server.received), server.logins) == (1, [("ada", "s3cret")])
+    assert not Job.objects.exists()
+
+
+@both_styles
 def test_a_connection_without_arguments_enqueues(server):
     with mail.get_connection() as shared:
+        shared.fail_silently, shared.unknown_to_smtp = True, 1
         send(connection=shared)
     send(fail_silently=True)
 
@@ -278,23 +289,37 @@ def test_error_mail_and_alerts_need_no_worker_and_no_commit(settings, server, rf
     assert Job.objects.count() == 1
 
 
-@pytest.mark.parametrize(
-    "change",
-    [
-        {},
-        {"subject": "Paid"},
-        {"from_email": "shop@example.com"},
-        {"to": ["ada@example.com"]},
-        {"bcc": ["a@b.example"]},
-    ],
-)
-def test_only_mail_with_all_the_fields_of_mail_admins_is_sent_directly(settings, server, change):
+def test_mail_that_only_looks_like_that_of_mail_admins_is_enqueued(settings, server):
     settings.ADMINS = [("Ops", "ops@example.com")] if django.VERSION < (6,) else ["ops@example.com"]
-    fields = {"subject": "[Django] Paid", "from_email": settings.SERVER_EMAIL, "to": ["ops@example.com"]}
 
-    mail.EmailMessage(**fields | change).send()
+    mail.send_mail("[Django] Paid", "Text", settings.SERVER_EMAIL, ["ops@example.com"])
 
-    assert (len(server.received), Job.objects.count()) == ((0, 1) if change else (1, 0))
+    assert (len(server.received), Job.objects.count()) == (0, 1)
+
+
+def test_a_log_handler_that_builds_its_own_message_sends_it_directly(server):
+    class Handler(AdminEmailHandler):
+        def send_mail(self, *args, **kwargs):
+            send("oncall@example.com")
+
+    Handler().handle(logging.makeLogRecord({"msg": "Failed", "levelname": "ERROR"}))
+
+    assert (len(server.received), Job.objects.count()) == (1, 0)
+
+
+def test_async_code_that_may_use_the_database_sends_in_its_transaction(monkeypatch):
+    monkeypatch.setenv("DJANGO_ALLOW_ASYNC_UNSAFE", "true")
+
+    async def cell():
+        for is_rolled_back in (True, False):
+            with transaction.atomic():
+                send()
+                transaction.set_rollback(is_rolled_back)
+        connection.close()
+
+    asyncio.run(cell())
+
+    assert Job.objects.count() == 1
 
 
 def test_async_code_can_send_mail_for_its_tenant(settings, server):

@@ -28,6 +28,7 @@ from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.text import bounded_str
 from django_pgbroker.operations.alerts.descriptions import Report
 from django_pgbroker.operations.alerts.formats import format_chat, format_email, format_subject
+from django_pgbroker.runtime.direct_mail import make_direct
 from django_pgbroker.runtime.django_internals import are_tests_running
 from django_pgbroker.runtime.private_requests import call_privately
 from django_pgbroker.runtime.sent_messages import SentMessage, is_recording, record
@@ -62,11 +63,7 @@ class EmailChannel(Channel):
     def send(self, report: Report) -> None:
         subject = f"{django_settings.EMAIL_SUBJECT_PREFIX}{format_subject(report)}"
         message = mail.EmailMessage(subject, format_email(report), django_settings.SERVER_EMAIL, self._recipients)
-        backend = self._create_backend()
-        if hasattr(backend, "create_real_backend"):  # Ours, which would need a worker.
-            backend = backend.create_real_backend()
-        if getattr(backend, "timeout", math.inf) is None:
-            backend.timeout = SOCKET_TIMEOUT_SECONDS
+        backend = make_direct(self._create_backend(), SOCKET_TIMEOUT_SECONDS)
         # Backends that enqueue the message may return None or a list.
         if backend.send_messages([message]) == 0:
             raise DeliveryFailed("The email backend did not accept the message.")
