@@ -1,37 +1,37 @@
 """The job type that delivers one message through the real backend."""
 
+import re
 from collections.abc import Mapping
 from contextlib import suppress
-from smtplib import (
-    SMTP,
-    SMTPAuthenticationError,
-    SMTPDataError,
-    SMTPRecipientsRefused,
-    SMTPResponseException,
-    SMTPSenderRefused,
-)
+from smtplib import SMTP, SMTPDataError, SMTPRecipientsRefused, SMTPSenderRefused
 from typing import Any
 
 from django.conf import settings
 from django.core import mail
+from django.utils.encoding import force_bytes
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.arguments import Encrypted
-from django_pgbroker.domain.directives import Discard, Retry
+from django_pgbroker.domain.directives import Discard
 from django_pgbroker.domain.errors import InvalidArguments
 from django_pgbroker.domain.names import MAIL_JOB_TYPE
 from django_pgbroker.domain.payload import DEFAULT_LIMIT_BYTES
+from django_pgbroker.domain.stops import JobStopped
 from django_pgbroker.mail.backend import EmailBackend
 from django_pgbroker.mail.messages import StoredMessage
 from django_pgbroker.registry import JobType, registry
+from django_pgbroker.runtime.direct_mail import make_direct
+from django_pgbroker.runtime.redaction import remember_secrets
 
 #: For a backend without a timeout, such as SMTP by default. A job's timeout can't interrupt a blocked socket.
 SOCKET_TIMEOUT_SECONDS = 60.0
 
 _LOGIN_REQUIRED = 530
-# These don't quote the username, because some providers use an API key for it.
-_REFUSED_LOGIN = "The mail server refused the login. Check the username and password in your email settings."
-_MISSING_LOGIN = "The mail server requires a login or TLS. Add them to your email settings."
+#: As the reply to RCPT, this is temporary (RFC 5321, section 4.5.3.1.10).
+_TOO_MANY_RECIPIENTS = 552
+
+_ENHANCED_STATUS_CODE = re.compile(rb"[245]\.\d{1,3}\.\d{1,3}\b")
+_LONG_WORD = re.compile(r"[^\W_]{6,}")
 
 
 def declare_job_type() -> None:
@@ -51,46 +51,44 @@ def declare_job_type() -> None:
 def deliver(
     *, recipients: Any, mailer: str | None, email_content: Any, unstored_attributes: list[str], ctx: Any
 ) -> None:
-    """Send a message. The cursor lists the remaining recipients if the server has accepted only some."""
-    message = StoredMessage(email_content, unstored_attributes, ctx.cursor)
+    """Send a message. Once the server has accepted it, the cursor has the remaining recipients and their codes."""
+    if ctx.cursor == {}:
+        return
+    message = StoredMessage(email_content, unstored_attributes, ctx.cursor or ())
+    _hide_tokens(message)
+    backend = _create_backend(mailer)
     try:
-        if refused := _send(_create_backend(mailer), message):
-            ctx.save_cursor(list(refused))
+        refused = _send(backend, message)
+        # The message is sent, so neither a shutdown nor a database outage may fail the attempt.
+        with suppress(Exception, JobStopped):
+            ctx.save_cursor({address: code for address, (code, _) in refused.items()})
+        if refused:
             raise SMTPRecipientsRefused(refused)
-    except SMTPAuthenticationError as error:
-        raise Retry(reason=_REFUSED_LOGIN) from error
     except (SMTPSenderRefused, SMTPRecipientsRefused, SMTPDataError) as error:  # Other errors concern the connection.
-        codes = _list_codes(error)
-        if _LOGIN_REQUIRED in codes:
-            raise Retry(reason=_MISSING_LOGIN) from error
-        if all(code >= 500 for code in codes):
+        if isinstance(error, SMTPDataError):
+            _keep_only_codes(error)
+        if _is_permanent(error):
             raise Discard("The mail server rejected the message permanently.") from error
         raise
+    finally:
+        with suppress(Exception):  # A failed QUIT must not repeat a message that the server has accepted.
+            backend.close()
 
 
 def _create_backend(alias: str | None) -> Any:
     """The mailer may have become a direct one since the job was enqueued."""
     has_mailers = hasattr(mail, "mailers") and hasattr(settings, "MAILERS")
-    backend: Any = mail.mailers[alias or "default"] if has_mailers else EmailBackend()
-    if isinstance(backend, EmailBackend):
-        backend = backend.create_real_backend()
-    if getattr(backend, "timeout", SOCKET_TIMEOUT_SECONDS) is None:
-        backend.timeout = SOCKET_TIMEOUT_SECONDS
-    return backend
+    return make_direct(mail.mailers[alias or "default"] if has_mailers else EmailBackend(), SOCKET_TIMEOUT_SECONDS)
 
 
 def _send(backend: Any, message: StoredMessage) -> dict[str, tuple[int, bytes]]:
     """Return the recipients that an SMTP server has refused while it accepted others."""
     refused: dict[str, tuple[int, bytes]] = {}
-    try:
-        backend.open()
-        if isinstance(getattr(backend, "connection", None), SMTP):
-            backend.connection = _RecordingConnection(backend.connection, refused)
-        if backend.send_messages([message]) == 0:
-            raise Discard("The email backend did not send the message, and raised no error. Check its logs.")
-    finally:
-        with suppress(Exception):  # A failed QUIT must not repeat a message that the server has accepted.
-            backend.close()
+    backend.open()
+    if isinstance(getattr(backend, "connection", None), SMTP):
+        backend.connection = _RecordingConnection(backend.connection, refused)
+    if backend.send_messages([message]) == 0:
+        raise Discard("The email backend did not send the message, and raised no error. Check its logs.")
     return refused
 
 
@@ -110,10 +108,25 @@ class _RecordingConnection:
         return refused
 
 
-def _list_codes(error: SMTPRecipientsRefused | SMTPResponseException) -> list[int]:
+def _is_permanent(error: SMTPSenderRefused | SMTPRecipientsRefused | SMTPDataError) -> bool:
     if isinstance(error, SMTPRecipientsRefused):
-        return [code for code, _ in error.recipients.values()]
-    return [error.smtp_code]
+        codes, temporary = [code for code, _ in error.recipients.values()], {_LOGIN_REQUIRED, _TOO_MANY_RECIPIENTS}
+    else:
+        codes, temporary = [error.smtp_code], {_LOGIN_REQUIRED}
+    return all(code >= 500 and code not in temporary for code in codes)
+
+
+def _keep_only_codes(error: SMTPDataError) -> None:
+    """The server has read the message, so the text of its reply can quote any part of it, in any encoding."""
+    status = _ENHANCED_STATUS_CODE.match(force_bytes(error.smtp_error))
+    error.smtp_error = status[0] if status else b""
+    error.args = (error.smtp_code, error.smtp_error)
+
+
+def _hide_tokens(message: StoredMessage) -> None:
+    """Redaction knows only whole lines. An HTTP API's error has no code that could replace its text."""
+    text = " ".join(map(str, [message.subject, message.body, *(body for body, _ in message.alternatives)]))
+    remember_secrets({"tokens": [word for word in _LONG_WORD.findall(text) if not word.isalpha()]}, ["tokens"])
 
 
 def _refuse_change(old: Mapping[str, Any], new: Mapping[str, Any]) -> None:

@@ -69,8 +69,9 @@ def dump_message(message: EmailMessage) -> dict[str, Any]:
     recipients = [formataddr(each) if isinstance(each, tuple) else str(each) for each in envelope]
     content = {
         **{name: _dump_value(getattr(message, name)) for name in _FIELDS},
-        **{name: [_dump_value(each) for each in getattr(message, name)] for name in _ADDRESS_LISTS},
-        "envelope": recipients,
+        # In base64, or redaction would remove the addresses from an error that says who was refused.
+        **{name: [_dump_text(str(each)) for each in getattr(message, name)] for name in _ADDRESS_LISTS},
+        "envelope": list(map(_dump_text, recipients)),
         "headers": {str(name): _dump_value(value) for name, value in message.extra_headers.items()},
         "generated_headers": {
             name: str(mime[name]) for name in _GENERATED_HEADERS if name.lower() not in given and name in mime
@@ -80,9 +81,10 @@ def dump_message(message: EmailMessage) -> dict[str, Any]:
         "attributes": attributes,
         "mime": _dump_bytes(text) if _has_own_rendering(message) else None,
     }
+    addresses = [address for each in recipients for _, address in getaddresses([each])]
     return {
-        # For the admin's search and for erasure. The delivery only uses the hidden addresses.
-        "recipients": [address for each in recipients for _, address in getaddresses([each])],
+        # For the admin's search and for erasure, which are case-sensitive. The delivery only uses the hidden addresses.
+        "recipients": list(dict.fromkeys([*addresses, *map(str.lower, addresses)])),
         # The key has a credential's name, which hides its value even if the project has no encryption key.
         "email_content": {"secret": content},
         "unstored_attributes": unstored,
@@ -94,7 +96,7 @@ class StoredMessage(EmailMultiAlternatives):
 
     _unstored: Collection[str] = ()
 
-    def __init__(self, email_content: Mapping[str, Any], unstored: Collection[str], only: list[str] | None) -> None:
+    def __init__(self, email_content: Mapping[str, Any], unstored: Collection[str], only: Collection[str]) -> None:
         """``only`` replaces the recipients of the envelope, without changing the headers."""
         super().__init__()
         content = email_content["secret"]
@@ -104,7 +106,7 @@ class StoredMessage(EmailMultiAlternatives):
         self.extra_headers = {name: _load_value(value) for name, value in content["headers"].items()}
         self.alternatives = [EmailAlternative(_load_value(body), kind) for body, kind in content["alternatives"]]
         self.attachments = list(map(_load_attachment, content["attachments"]))
-        self._envelope: list[str] = only or content["envelope"]
+        self._envelope = only or list(map(_load_value, content["envelope"]))
         self._generated_headers = content["generated_headers"]
         self._mime = _load_value(content["mime"])
         self._unstored = unstored

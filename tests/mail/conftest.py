@@ -30,6 +30,8 @@ class Server:
         self.accepts_login = True
         self.is_responding = threading.Event()
         self.is_responding.set()
+        self.is_quitting, self.may_quit = threading.Event(), threading.Event()
+        self.may_quit.set()
 
     @property
     def messages(self):
@@ -56,6 +58,11 @@ class Server:
         self.received.append(envelope)
         return "250 OK"
 
+    async def handle_QUIT(self, server, session, envelope):  # noqa: N802
+        self.is_quitting.set()
+        await asyncio.to_thread(self.may_quit.wait, 60)
+        return "221 Bye"
+
 
 @pytest.fixture
 def server():
@@ -68,6 +75,7 @@ def server():
         controller.start()
         yield server
         server.is_responding.set()
+        server.may_quit.set()
         controller.stop()
 
 

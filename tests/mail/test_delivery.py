@@ -6,6 +6,7 @@ import subprocess
 import sys
 from contextlib import suppress
 from pathlib import Path
+from unittest import mock
 
 import django
 import pytest
@@ -17,11 +18,12 @@ from django.http import HttpResponseNotFound
 from django.middleware.common import BrokenLinkEmailsMiddleware
 from django.utils.log import AdminEmailHandler
 
-from django_pgbroker import ConfigurationError, PayloadTooLarge, redrive_jobs, tenant
+from django_pgbroker import ConfigurationError, JobContext, PayloadTooLarge, redrive_jobs, tenant
 from django_pgbroker.conf import read_settings
 from django_pgbroker.domain.names import MAIL_BACKEND
+from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.mail import EmailBackend, delivery
-from django_pgbroker.models import ArchivedJob, Execution, Job
+from django_pgbroker.models import ArchivedJob, Execution, Job, JobStep
 from django_pgbroker.testing import freeze_clock, run_jobs
 from tests.mail.conftest import SMTP
 
@@ -60,6 +62,7 @@ def test_a_worker_sends_only_the_mail_of_committed_transactions(server, run_unti
 
     assert server.recipients == [["ada@example.com"]]
     assert not ArchivedJob.objects.exists()
+    assert not JobStep.objects.exists()
 
 
 def test_a_retry_sends_only_the_failed_message(server, clock):
@@ -85,13 +88,39 @@ def test_only_a_permanent_rejection_is_a_dead_letter(server, reply, state, is_ab
     assert attempt() == [state]
 
 
+def test_552_is_temporary_only_as_the_reply_to_a_recipient(server, clock):
+    server.refused = {"ada@example.com": "552 Too many recipients"}
+    send()
+    assert attempt() == ["scheduled"]
+
+    server.refused, server.replies = {}, ["552 Too large"]
+    clock.advance(5)
+
+    assert attempt() == ["dead"]
+
+
+@pytest.mark.parametrize("use_backend", ["EMAIL_BACKEND"], indirect=True)
+@pytest.mark.parametrize("code", ["535", "530"])
+def test_each_attempt_without_a_valid_login_is_logged(settings, server, clock, caplog, code):
+    settings.EMAIL_HOST_USER, settings.EMAIL_HOST_PASSWORD = "shop", "s3cret"
+    server.accepts_login, server.refused = code == "530", {"ada@example.com": "530 Use TLS"}
+    send()
+    for _ in range(2):
+        assert attempt() == ["scheduled"]
+        clock.advance(60)
+
+    failures = [each for each in caplog.records if getattr(each, "event", None) == "job.failed"]
+    assert [(each.levelno, code in each.getMessage()) for each in failures] == [(logging.WARNING, True)] * 2
+    assert "s3cret" not in caplog.text
+
+
 @pytest.mark.parametrize("use_backend", ["EMAIL_BACKEND"], indirect=True)
 def test_a_refused_login_is_retried(settings, server, clock):
     settings.EMAIL_HOST_USER, settings.EMAIL_HOST_PASSWORD = "shop", "s3cret"
     server.accepts_login = False
     send()
     assert attempt() == ["scheduled"]
-    assert "login" in Execution.objects.get().error_message
+    assert Execution.objects.get().error_class == "smtplib.SMTPAuthenticationError"
 
     server.accepts_login = True
     clock.advance(5)
@@ -122,6 +151,30 @@ def test_a_server_that_hangs_causes_a_retry(server, monkeypatch):
     send()
 
     assert attempt() == ["scheduled"]
+
+
+@pytest.mark.parametrize("refused", [{}, {"b@example.com": "450 Greylisted"}])
+def test_a_worker_that_stops_while_quit_hangs_repeats_no_message(settings, server, start, refused):
+    settings.PGBROKER = {"DRAIN_SECONDS": 0}
+    server.refused = refused
+    server.may_quit.clear()
+    send("a@example.com", "b@example.com")
+    worker = start()
+    assert server.is_quitting.wait(60)
+    worker.drain()
+
+    server.refused = {}
+    server.may_quit.set()
+
+    assert attempt() == ["completed"]
+    assert [address for each in server.recipients for address in each] == ["a@example.com", "b@example.com"]
+
+
+@pytest.mark.parametrize("error", [DatabaseError(), JobStopped(Stop(StopKind.DRAINING, "deploy"))])
+def test_an_accepted_message_completes_although_saving_the_cursor_raises(server, error):
+    send()
+    with mock.patch.object(JobContext, "save_cursor", side_effect=error):
+        assert (attempt(), len(server.received)) == (["completed"], 1)
 
 
 class FailsToClose(BaseEmailBackend):

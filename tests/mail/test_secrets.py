@@ -1,5 +1,6 @@
 """The content of a message is hidden, and its recipients can be searched and erased."""
 
+import json
 import logging
 from base64 import b64encode
 
@@ -11,7 +12,7 @@ from django.core.management import call_command
 from django.urls import reverse
 
 from django_pgbroker import InvalidArguments, clone_job, edit_job
-from django_pgbroker.models import ArchivedJob, Job
+from django_pgbroker.models import ArchivedJob, Execution, Job
 from django_pgbroker.operations.actions.reveal import reveal_job
 from django_pgbroker.testing import run_jobs
 
@@ -70,6 +71,51 @@ def test_only_revealing_shows_the_content(job_id, settings, admin_client, run_un
     assert MARKER in str(reveal_job(job_id, actor="ops"))
 
 
+def read_history():
+    return str(list(Execution.objects.values()))
+
+
+@pytest.mark.parametrize("codes", ["554", "554 5.7.1", "451 4.7.1"])
+def test_only_the_codes_of_a_reply_to_the_content_are_kept(server, caplog, codes):
+    server.replies = [f"{codes} blocked URL https://example.com/reset/MQ/onlyletters/"]
+    mail.send_mail("Hello", "Open https://example.com/reset/MQ/onlyletters/ today.", None, ["ada@example.com"])
+    caplog.set_level(logging.INFO, "django_pgbroker")
+    run_jobs(raise_errors=False)
+
+    assert "onlyletters" not in caplog.text + read_history()
+    assert all(code in caplog.text for code in codes.split())
+
+
+class QuotingLink(Quoting):
+    def send_messages(self, email_messages):
+        raise ValueError(f"The domain of https://example.com/{MARKER}/ is blocked.")
+
+
+@pytest.mark.parametrize("place", ["subject", "message", "html_message"])
+def test_another_backend_cannot_quote_a_token_from_the_middle_of_a_line(settings, caplog, place):
+    settings.PGBROKER = {"EMAIL_BACKEND": f"{__name__}.QuotingLink"}
+    texts = {"subject": "Hello", "message": "Text", place: f"Open https://example.com/{MARKER}/ for your domain."}
+    mail.send_mail(**texts, from_email=None, recipient_list=["ada@example.com"])
+    run_jobs(raise_errors=False)
+
+    assert MARKER not in caplog.text + read_history()
+    assert "The domain of" in caplog.text
+
+
+@pytest.mark.parametrize("keys", [[], [Fernet.generate_key()]], ids=["plain", "encrypted"])
+@pytest.mark.parametrize("body", ["Text", "example"])
+def test_an_operator_sees_who_was_refused(settings, server, capsys, keys, body):
+    settings.PGBROKER = {"ENCRYPTION_KEYS": keys}
+    server.refused = {"bob@example.com": "550 No such user"}
+    mail.send_mail("Hello", body, None, ["ada@example.com", "bob@example.com"])
+    job_id = Job.objects.get().pk
+    run_jobs(raise_errors=False)
+    call_command("pgbroker_jobs", "show", str(job_id))
+
+    assert json.dumps({"bob@example.com": 550}) in capsys.readouterr().out
+    assert ("bob@example.com" if body == "Text" else "bob@[redacted].com") in read_history()
+
+
 def test_a_message_can_be_sent_again_but_not_to_somebody_else(job_id, server):
     kept = {"recipients": ["ada@example.com"], "email_content": "[redacted]", "unstored_attributes": []}
     kept["mailer"] = getattr(mail.get_connection(), "alias", None)
@@ -96,3 +142,12 @@ def test_erasure_finds_a_message_by_its_address(job_id):
     call_command("pgbroker_erase", "--match", "recipients=ada@example.com", "--yes")
 
     assert (Job.objects.exclude(pk=job_id).count(), Job.objects.count(), ArchivedJob.objects.count()) == (1, 1, 0)
+
+
+@pytest.mark.parametrize("spelling", ["Ada@Example.com", "ada@example.com"])
+def test_erasure_finds_an_address_as_it_was_written_and_in_lowercase(spelling):
+    mail.send_mail("Hello", "Text", None, ["Ada@Example.com"])
+
+    call_command("pgbroker_erase", "--match", f"recipients={spelling}", "--yes")
+
+    assert not Job.objects.exists()
