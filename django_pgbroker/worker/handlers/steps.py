@@ -51,7 +51,8 @@ _LOST = Stop(StopKind.LOST, "lease lost; step or cursor not saved")
 #: The types of a value that could not be stored. The reason is stored in its place.
 _NOT_STORED = '{"is_missing": true}'
 
-_open_step: "ContextVar[Step | None]" = ContextVar("pgbroker_open_step", default=None)
+#: The store and name of the innermost open step. An inline job can run inside a step of another job.
+_open_step = ContextVar[tuple[object, str | None]]("pgbroker_open_step", default=(None, None))
 
 
 class StepStore:
@@ -126,8 +127,8 @@ class StepStore:
 
     @property
     def position(self) -> Position:
-        step = _open_step.get()
-        return Position(step.name if step and step._step_store is self else None, self._cursors_saved)
+        store, name = _open_step.get()
+        return Position(name if store is self else None, self._cursors_saved)
 
     def _is_in_transaction(self) -> bool:
         gateway = CallerGateway(self._database)
@@ -317,7 +318,7 @@ class Step:
                 f"{error} In an async handler, use `async with ctx.step({self.name!r})`."
             ) from error
         self._prepare(self._enter())
-        _open_step.set(self)
+        _open_step.set((self._step_store, self.name))
         return self
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
@@ -337,7 +338,7 @@ class Step:
             await sync_to_async(self._prepare)(handled)
         else:
             self._prepare(handled)
-        _open_step.set(self)
+        _open_step.set((self._step_store, self.name))
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:

@@ -147,6 +147,12 @@ DIFFERENCES = {
         "worker/test_canvas.py::test_group_handle_returns_status_progress_and_results",
         "worker/test_drain_and_stop.py::test_drain_command_finishes_running_jobs_and_claims_no_more",
     ],
+    "A group neither counted nor cancelled the earlier steps of a chain that releases.": [
+        "worker/test_canvas.py::test_release_chain_in_group_adds_only_its_last_job_as_member",
+    ],
+    "A missing parent had another message than any other missing run group.": [
+        "operations/test_run_groups.py::test_sealed_missing_or_foreign_parent_rejects_nested_group",
+    ],
     "A project's admin for Tenant silently replaced ours.": [
         "admin/test_tenants.py::test_a_project_can_still_register_its_own_tenant_admin[False]",
     ],
