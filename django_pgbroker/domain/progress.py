@@ -34,10 +34,15 @@ class Progress(NamedTuple):
 
 
 class Position(NamedTuple):
-    """Where a handler is: in which step, and after how many calls of ``save_cursor()`` in this attempt."""
+    """Where a handler is.
 
-    step: str | None
-    cursors_saved: int
+    Args:
+        step: The name of the open step, or an empty string.
+        stretch: Changes wherever a later attempt could resume: when the step is entered, and when a cursor is saved.
+    """
+
+    step: str
+    stretch: object
 
 
 class ProgressReport(NamedTuple):

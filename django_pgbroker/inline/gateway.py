@@ -22,10 +22,12 @@ from django_pgbroker.inline.memory import MAX_KEPT, Group, Job, Node, lock, now
 from django_pgbroker.inline.runner import Change, current_memory, find_runner, list_uncommitted
 from django_pgbroker.operations.databases import check_alias
 from django_pgbroker.operations.enqueue.deduplicate import Stored
+from django_pgbroker.operations.enqueue.dependencies import check_group
 from django_pgbroker.operations.enqueue.pipeline import send_job_enqueued
 from django_pgbroker.operations.enqueue.plans import describe_taken_name
 from django_pgbroker.store.gateway import CallerGateway, Params, Row
 from django_pgbroker.store.job_queries import Run
+from django_pgbroker.store.workflows.dependencies import lock_parents
 
 # An ID that the project has saved must not lead to another job after a restart, or after a move to PostgreSQL.
 _ids = count(time.time_ns() // 1_000)
@@ -106,6 +108,7 @@ class InlineGateway(CallerGateway):
         self._check_names(plan.tenant, names)
         for group_id in plan.open_groups:
             self._check_group(group_id)
+            check_group(self, plan.tenant, group_id, lock_parents(self, (), (), group_id))
         for node in plan.nodes:
             node.id, parent_id = next(_ids), node.parent.id if node.parent else None
             if isinstance(node, PlanJob):

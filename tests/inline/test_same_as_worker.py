@@ -165,6 +165,11 @@ def test_progress_counts_the_jobs_of_nested_groups(echo, fail):
     assert (*outer.progress()[:4], outer.progress().is_finished) == (5, 3, 1, 1, True)
 
 
+def test_a_nested_group_has_the_tenant_of_its_parent():
+    with pytest.raises(broker.ForeignDependency):
+        broker.open_group("inner", parent=broker.open_group("outer", tenant="a"), tenant="b")
+
+
 def test_an_open_group_finishes_after_its_seal(echo):
     members = broker.open_group("open")
     members.add(echo.s(1))

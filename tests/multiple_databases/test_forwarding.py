@@ -294,6 +294,11 @@ def test_dependencies_across_databases_are_refused(report, local, forward, by_id
     assert report.using(depends_on=forwarded.id if by_id else forwarded).enqueue().status() is JobState.BLOCKED
 
 
+def test_a_callback_cannot_name_another_database(local):
+    with pytest.raises(broker.ForeignDependency):
+        broker.open_group("nightly", on_completed=local.using(using="jobs").s(), using="default")
+
+
 @pytest.mark.parametrize("shape", [broker.chain, broker.group])
 def test_a_workflow_stays_in_one_database(report, local, shape):
     for steps in ((report.s(), local.s()), (local.s(), report.s())):

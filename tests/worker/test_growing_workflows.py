@@ -121,18 +121,53 @@ def test_an_attempt_that_resumes_from_its_cursor_keeps_the_earlier_steps(declare
     assert sorted(read.calls) == [0, 1, 2, 3]
 
 
-def test_equal_steps_around_a_saved_cursor_are_refused_and_not_lost(declare, read):
-    @declare(max_attempts=5)
-    def split(ctx):
-        for number in range(ctx.cursor or 0, 4):
-            ctx.add(read.s(1))
-            ctx.save_cursor(number + 1)
+@pytest.mark.parametrize("failing_page", [None, 0, 1])
+def test_overlapping_pages_add_the_same_jobs_wherever_an_attempt_fails(declare, read, failing_page):
+    pages = [[1, 2, 2], [2, 3], [3, 3, 4]]
 
-    handle = group(split.s()).enqueue()
+    @declare(max_attempts=2, retry=Constant(0))
+    def split(ctx):
+        for page in range(ctx.cursor or 0, 3):
+            for number in pages[page]:
+                ctx.add(read.s(number))
+            ctx.save_cursor(page + 1)
+            assert (ctx.attempt, page) != (1, failing_page)
+
+    group(split.s()).enqueue()
     run_jobs(raise_errors=False)
 
-    dead = ArchivedJob.objects.get(state=JobState.DEAD)
-    assert (dead.attempt, handle.status(), read.calls) == (1, GroupState.FAILED, [])
+    assert sorted(read.calls) == [1, 2, 2, 3, 3, 4]
+
+
+def test_a_step_that_is_retried_within_the_attempt_adds_once(declare, read):
+    @declare()
+    def split(ctx):
+        for is_failing in (True, False):
+            with suppress(KeyError), ctx.step("split"):
+                ctx.add(read.s(1))
+                if is_failing:
+                    raise KeyError
+
+    group(split.s()).enqueue()
+    run_jobs()
+
+    assert read.calls == [1]
+
+
+def test_an_added_refund_keeps_the_failed_step_from_running_again(declare, read):
+    @declare(max_attempts=2, retry=Constant(0))
+    def order(ctx):
+        try:
+            with ctx.step("ship"):
+                read.calls.append("ship" if ctx.attempt > 1 else {}["no address"])
+        except KeyError:
+            ctx.add(read.s("refund"))
+            assert ctx.attempt > 1
+
+    group(order.s()).enqueue()
+    run_jobs(raise_errors=False)
+
+    assert read.calls == ["refund"]
 
 
 def test_a_rolled_back_cursor_and_an_overlap_add_nothing_twice(declare, read):

@@ -7,7 +7,7 @@ import io
 import json
 import threading
 import urllib.error
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from decimal import Decimal
 from email.message import Message
 
@@ -380,6 +380,79 @@ def test_a_failure_is_retried_although_tasks_go_on_while_it_propagates(run_until
     assert (handle.status(), shop.done) == (JobState.COMPLETED, ["notify", "ship"])
 
 
+@pytest.mark.parametrize("going_on_in", ["the handler", "a new task"])
+def test_a_failure_in_the_background_is_retried(run, shop, going_on_in):
+    async def deliver(ctx):
+        shipping = asyncio.create_task(shop.astep(ctx, "ship"))
+        await asyncio.wait([shipping])
+        notify = shop.astep(ctx, "notify")
+        await (notify if going_on_in == "the handler" else asyncio.create_task(notify))
+        await shipping
+
+    assert (run(deliver), shop.done) == (JobState.COMPLETED, ["notify", "ship"])
+
+
+@pytest.mark.parametrize("failing_in", ["the handler", "the pool"])
+def test_a_failure_is_retried_although_a_pool_goes_on(run_until_empty, shop, failing_in):
+    def deliver(ctx):
+        def step(name):
+            failed.wait()
+            try:
+                shop.step(ctx, name)
+            finally:
+                connection.close()
+
+        failed = threading.Event()
+        with ThreadPoolExecutor(1) as pool, ThreadPoolExecutor(1) as later:
+            if failing_in == "the pool":
+                failed.set()
+                wait([shipping := pool.submit(step, "ship")])
+                later.submit(step, "notify").result()
+                return shipping.result()
+            pool.submit(step, "notify")
+            try:
+                return shop.step(ctx, "ship")
+            finally:
+                failed.set()
+
+    handle = declare_order(deliver).enqueue()
+    run_until_empty()
+    assert (handle.status(), shop.done) == (JobState.COMPLETED, ["notify", "ship"])
+
+
+def test_a_step_around_parallel_steps_keeps_all_of_them_from_running_after_the_refund(run, shop):
+    async def saga(ctx):
+        async def ship_all():
+            async with asyncio.TaskGroup() as tasks:
+                shipping = tasks.create_task(shop.astep(ctx, "ship"))
+                tasks.create_task(ship_more(shipping))
+
+        async def ship_more(shipping):
+            await (asyncio.Event().wait() if ctx.attempt == 1 else asyncio.wait([shipping]))
+            await shop.astep(ctx, "ship more")
+
+        try:
+            await ctx.arun_step("ship all", ship_all)
+        except* ShippingError:
+            await asyncio.gather(shop.astep(ctx, "refund"), shop.astep(ctx, "apologize"))
+            raise
+
+    assert (run(saga), sorted(shop.done)) == (JobState.DEAD, ["apologize", "refund"])
+
+
+def test_a_timeout_before_the_step_begins_is_a_failure(run, shop):
+    async def saga(ctx):
+        try:
+            async with asyncio.timeout(0 if ctx.attempt == 1 else None):
+                await shop.astep(ctx, "ship")
+        except TimeoutError:
+            await shop.astep(ctx, "refund")
+            raise
+
+    shop.failing = []
+    assert (run(saga), shop.done) == (JobState.DEAD, ["refund"])
+
+
 @pytest.mark.parametrize("failing_in", ["the handler", "the pool"])
 def test_a_saga_in_threads(run_until_empty, shop, failing_in):
     def saga(ctx):
@@ -396,7 +469,8 @@ def test_a_saga_in_threads(run_until_empty, shop, failing_in):
             try:
                 shop.step(ctx, "ship")
             except ShippingError:
-                pool.submit(call, shop.step, "refund").result()
+                with ThreadPoolExecutor(1) as refunds:
+                    refunds.submit(call, shop.step, "refund").result()
                 raise
 
     handle = declare_order(saga).enqueue()

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from django_pgbroker.domain.directives import Discard
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.limits.deduplication import hash_request
 from django_pgbroker.domain.progress import Position
@@ -32,7 +31,7 @@ _CANCELLED = Stop(StopKind.CANCELLED, "cancelled; nothing added")
 class _Call:
     """One call of ``add()``, as an ``on_commit()`` callback. If it is rolled back, the handler may repeat it."""
 
-    position: Position
+    stretch: object
     is_committed: bool = False
 
     def __call__(self) -> None:
@@ -51,9 +50,10 @@ class Additions:
 
     def __init__(self, claim: ClaimedJob, tenant: str, database: str) -> None:
         self._claim, self._tenant, self._database = claim, tenant, database
-        #: How often earlier attempts added each step, and the calls that have passed it in this attempt.
+        #: How often earlier attempts stored each step.
         self._earlier: dict[str, int] | None = None
-        self._calls: defaultdict[str, list[_Call]] = defaultdict(list)
+        #: The calls that have stored each step in this attempt, and those that have passed it in its last stretch.
+        self._calls: defaultdict[str, tuple[list[_Call], list[_Call]]] = defaultdict(lambda: ([], []))
 
     def add(self, values: Sequence[object], position: Position) -> None:
         """Store the new steps in the handler's transaction, or in one of their own."""
@@ -63,17 +63,17 @@ class Additions:
                 f"ctx.add() adds to the job's run group, but job {self._claim.id} isn't in one. Enqueue it as "
                 "group(job.s(...)), or as group(job.s(...)) | next_step if a step must wait for what it adds."
             )
-        gateway, call = open_caller_gateway(self._database), _Call(position)
+        gateway, call = open_caller_gateway(self._database), _Call(position.stretch)
         connection = gateway.connection
         with acting_for(self._tenant), wrapping_database_errors("add to the run group"), autocommit(connection):
             with nullcontext() if gateway.is_in_transaction else gateway.all_or_nothing(read_committed=True):
-                self._store(gateway, steps, call)
+                self._store(gateway, steps, position.step, call)
             if connection.in_atomic_block:
                 connection.on_commit(call)
             else:
                 call()
 
-    def _store(self, gateway: CallerGateway, steps: Sequence[Step], call: _Call) -> None:
+    def _store(self, gateway: CallerGateway, steps: Sequence[Step], scope: str, call: _Call) -> None:
         member = lock_member(gateway, self._claim.id, self._claim.lease_token)
         if member is None or member.is_cancelled:
             raise JobStopped(_CANCELLED if member else _LOST)
@@ -82,31 +82,30 @@ class Additions:
         plan = Plan(self._database, self._tenant, own_group=PlanGroup(member.group_name, id=member.group_id))
         planner, edge = Planner(plan), PlanEdge(PlanJob(id=self._claim.id))
         for step in steps:
-            addition = _hash_step(step, self._tenant, call.position.step)
-            if addition and self._count(addition, call, gateway.connection) > self._earlier.get(addition, 0):
+            addition = _hash_step(step, self._tenant, scope)
+            if addition and self._is_new(addition, self._earlier.get(addition, 0), call, gateway.connection):
                 start = len(plan.jobs)
                 planner.add(step, (edge,))
                 planner.mark(start, edge._replace(addition=addition))
         if plan.nodes:
             planner.store()
 
-    def _count(self, addition: str, call: _Call, connection: BaseDatabaseWrapper) -> int:
-        """Return how often this attempt has passed a step, including now."""
-        calls = self._calls[addition]
-        while calls and calls[-1] is not call and not calls[-1].counts(connection):
-            calls.pop()
-        if calls and calls[-1].position != call.position:
-            raise Discard(
-                "ctx.add() was given the same job types and arguments before and after ctx.save_cursor(). An attempt "
-                "that resumes from the cursor would take the second for a repeat, and skip it. Add an argument that "
-                "tells them apart, such as the cursor, or call ctx.add() inside a ctx.step()."
-            )
-        calls.append(call)
-        return len(calls)
+    def _is_new(self, addition: str, earlier: int, call: _Call, connection: BaseDatabaseWrapper) -> bool:
+        """Count equal steps only within a stretch, so that the result is the same wherever an attempt resumes."""
+        stored, passed = self._calls[addition]
+        for calls in (stored, passed):
+            while calls and calls[-1] is not call and not calls[-1].counts(connection):
+                calls.pop()
+        if passed and passed[-1].stretch != call.stretch:
+            passed.clear()
+        passed.append(call)
+        if is_new := len(passed) > earlier + len(stored):
+            stored.append(call)
+        return is_new
 
 
-def _hash_step(step: Step, tenant: str, scope: str | None) -> str | None:
+def _hash_step(step: Step, tenant: str, scope: str) -> str | None:
     """Hash the types and arguments of a step's jobs, in any order. Options such as ``run_at`` can differ in a retry."""
     requests = (describe_request(each.job_type, each.arguments, None, tenant)[0] for each, _ in list_signatures(step))
     hashes = sorted(map(hash_request, requests))
-    return hash_request((scope or "", *hashes)) if hashes else None
+    return hash_request((scope, *hashes)) if hashes else None

@@ -14,7 +14,7 @@ from django_pgbroker.domain.workflows.dependencies import MAX_EDGES, NO_LINKS, r
 from django_pgbroker.domain.workflows.dependency_states import Callback, OnFailure
 from django_pgbroker.domain.workflows.plan import GroupSpec, Plan, PlanEdge, PlanGroup, PlanJob
 from django_pgbroker.domain.workflows.plan_names import PlanNames
-from django_pgbroker.operations.databases import alias_for_tenant, open_caller_gateway
+from django_pgbroker.operations.databases import alias_for_tenant, is_same_database, open_caller_gateway
 from django_pgbroker.operations.enqueue.pipeline import committing_with_receivers, run_pipeline
 from django_pgbroker.operations.enqueue.prepare import NO_ARGUMENTS, prepare_job, resolve_options
 from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
@@ -180,6 +180,11 @@ class Planner:
         self.plan.nodes.append(group := PlanGroup(spec.name, spec, parent, rank=self._rank(parent, is_group=True)))
         self._names.add_group(group)
         for outcome, signature in callbacks.items():
+            if signature.using and not is_same_database(self.plan.using, signature.using):
+                raise ForeignDependency(
+                    f"Run group {spec.name!r} is in database {self.plan.using!r}, but its callback has "
+                    f"using={signature.using!r}. Remove using= from the callback."
+                )
             self._add_job(signature, _Place((PlanEdge(group, callback=outcome),), None, spec.tenant))
         return group
 

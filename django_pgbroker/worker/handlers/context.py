@@ -2,7 +2,6 @@
 
 import json
 import logging
-import threading
 import time
 from collections.abc import Awaitable, Callable, Mapping, MutableMapping
 from contextlib import nullcontext, suppress
@@ -29,6 +28,7 @@ from django_pgbroker.runtime.redaction import redact_fields, redacting
 from django_pgbroker.worker.handlers.link import JobLink
 from django_pgbroker.worker.handlers.log_capture import LOGGER_PREFIX, JobLogOnly, LogTarget, log_target
 from django_pgbroker.worker.handlers.parent_results import read_parent_results, read_signals
+from django_pgbroker.worker.handlers.step_failures import start_flow
 from django_pgbroker.worker.handlers.steps import Step, StepStore
 
 if TYPE_CHECKING:
@@ -85,11 +85,11 @@ class JobContext:
         self._make_step_store = make_step_store
         self._database = database
         self._worker_id = worker_id
-        self._thread = threading.get_ident()
         self._begun_at = time.monotonic()
         # For threads that the handler starts, which don't inherit context variables.
         self._secrets = active_secrets.get()
         self._log_target = log_target
+        start_flow()
 
     @property
     def deadline_at(self) -> datetime | None:
@@ -114,7 +114,6 @@ class JobContext:
     @cached_property
     def _step_store(self) -> StepStore:
         store = self._make_step_store(self._claim)
-        store.failures.thread = self._thread
         store.about, store.secrets = JobIdentity(*self.log_fields.values()), self._secrets
         return store
 
@@ -155,8 +154,10 @@ class JobContext:
         """Add jobs, chains, groups or chords to this job's run group, which then waits for them too.
 
         Each step starts when this job completes, as if it followed it in a chain. Inside `transaction.atomic()`, the
-        steps are stored only if the transaction commits. A retry or a redrive skips a step if an earlier attempt has
-        added one with the same job types and arguments, within the same `step()` if any.
+        steps are stored only if the transaction commits.
+
+        A step is skipped if this job has added one with the same job types and arguments in an earlier attempt, or
+        before its last `save_cursor()`. Inside a `step()`, only what that step has added counts.
 
         Args:
             *steps: Signatures, chains, groups or chords, or a single iterable of them.
@@ -164,7 +165,6 @@ class JobContext:
         Raises:
             InvalidOption: The job is not in a run group, or a step is invalid. See `enqueue()` for other exceptions.
             JobStopped: The job is cancelled or has lost its lease.
-            Discard: An equal step was added before the last `save_cursor()`, so a retry couldn't tell them apart.
 
         Examples:
             ```python
@@ -172,6 +172,7 @@ class JobContext:
             ```
         """
         try:
+            self._step_store.save_failures(self._step_store.failures.find_handled())  # The steps may be a refund.
             self._additions.add(steps, self._step_store.position)
         except SynchronousOnlyOperation as error:
             raise SynchronousOnlyOperation(f"{error} In an async handler, use `await ctx.aadd()`.") from error

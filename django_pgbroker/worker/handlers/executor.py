@@ -59,7 +59,6 @@ from django_pgbroker.worker.handlers.interruption import Region
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink
 from django_pgbroker.worker.handlers.middleware import load_chain
 from django_pgbroker.worker.handlers.postponing import KeyMissing, KeyWaits
-from django_pgbroker.worker.handlers.step_failures import record_task
 from django_pgbroker.worker.handlers.steps import StepStore
 
 
@@ -503,7 +502,6 @@ class AsyncExecutor(Executor):
             enter_job(claim)
             arguments = await self._aload(job_type, claim)
             get_context = self._prepare(job_type, claim, arguments)
-            record_task()
             await asend_started(job_type, get_context)
             process_id = os.getpid()
             try:

@@ -1,90 +1,117 @@
-"""Decide when a step's failure has been handled: when code that can have seen it starts another step.
+"""Decide when a step's failure has been handled: when code that has received its exception starts another step.
 
 That step may be a compensation, so later attempts must take the same path instead of running the failed step again.
-The tasks and threads that were running beside the failed step go on regardless, unless they catch its exception.
+Parallel code that knows nothing of the exception goes on regardless.
 """
 
 import asyncio
 import sys
 import threading
-from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
-from typing import Any, NamedTuple
-from weakref import ref
-
-type Task = asyncio.Task[Any]
-
-#: The task that this code runs in or for, and the tasks that created it. A strong reference would be a cycle.
-_lineage: ContextVar[tuple[ref[Task], ...]] = ContextVar("pgbroker_lineage", default=())
+from dataclasses import dataclass, field
+from typing import Any
+from weakref import WeakValueDictionary
 
 
-def create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> Task:
-    """The task factory of the handlers' loops. It records each task's creators, which asyncio doesn't do."""
-    if options.get("context") is not None:  # Other code may be running in it.
-        return asyncio.Task(coroutine, loop=loop, **options)
-    task = asyncio.Task(coroutine, loop=loop, **options | {"context": copy_context()})
-    task.get_context().run(_lineage.set, tuple(map(ref, (*_list_lineage(), task))))
-    return task
-
-
-def record_task() -> None:
-    """Record the current task, which ``create_task()`` hasn't created."""
-    _lineage.set(tuple(map(ref, _list_lineage())))
-
-
-def _list_lineage() -> set[Task]:
-    tasks = {each() for each in _lineage.get()}
-    with suppress(RuntimeError):  # This thread has no loop.
-        tasks.add(asyncio.current_task())
-    return {task for task in tasks if task and not task.done()}
-
-
-class _Failure(NamedTuple):
+@dataclass(eq=False)
+class _Failure:
     error: BaseException
-    #: The tasks or threads that were running in parallel.
-    beside: AbstractSet[object]
+    #: The threads at the time, if sync code of the handler has received the error. It has started any others since.
+    threads: list[threading.Thread] | None = None
+
+
+#: Unsaved failures by the ``id()`` of their exception.
+type _Failures = WeakValueDictionary[int, _Failure]
+
+_unsaved: _Failures = WeakValueDictionary()
+
+
+@dataclass
+class _Flow:
+    """The handler or one of its tasks, and the failures that it has received. A plain thread has no flow."""
+
+    #: The task's ``id()``, because a reference would be a cycle.
+    task: int | None = None
+    received: _Failures = field(default_factory=WeakValueDictionary)
+
+    def receive(self, error: BaseException | None) -> "_Flow":
+        """Add the failures among an exception, its causes and its members."""
+        seen, remaining = set(), [error]
+        while remaining:
+            if (each := remaining.pop()) is not None and id(each) not in seen:
+                seen.add(id(each))
+                remaining += [each.__cause__, each.__context__]
+                remaining += each.exceptions if isinstance(each, BaseExceptionGroup) else ()
+        self.received.update({key: failure for key in seen if (failure := _unsaved.get(key))})
+        return self
+
+    def fork(self, task: int | None = None) -> "_Flow":
+        return _Flow(task, self.received.copy())
+
+
+_flow: ContextVar[_Flow | None] = ContextVar("pgbroker_flow", default=None)
+
+
+def start_flow() -> _Flow:
+    """Return the flow of the calling handler or task. Create it if there is none."""
+    flow, task = _flow.get(), _find_task()
+    if flow is None or task not in (None, flow.task):
+        _flow.set(flow := flow.fork(task) if flow else _Flow(task))
+    return flow
+
+
+def _find_task() -> int | None:
+    with suppress(RuntimeError):
+        return id(asyncio.current_task())
+    return None
+
+
+class _Task(asyncio.Task[Any]):
+    """Its creator also receives its exception as a value, as from ``gather(return_exceptions=True)``."""
+
+    creator: _Flow
+
+    def exception(self) -> BaseException | None:
+        if (error := super().exception()) is not None:
+            self.creator.receive(error)
+        return error
+
+
+def create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
+    """The task factory of the handlers' loops. A task knows what its creator has received by then."""
+    if _flow.get() is None or options.get("context") is not None:
+        return asyncio.Task(coroutine, loop=loop, **options)
+    creator, context = start_flow(), copy_context()
+    context.run(_flow.set, creator.fork().receive(sys.exception()))
+    task = _Task(coroutine, loop=loop, **options | {"context": context})
+    task.creator = creator
+    return task
 
 
 class StepFailures:
     """The steps that have raised in this attempt, and whose failures are not saved yet."""
 
     def __init__(self) -> None:
-        self._unsaved: dict[str, _Failure] = {}
-        #: The ID of a sync handler's thread.
-        self.thread = threading.get_ident()
+        self._by_step: dict[str, _Failure] = {}
 
     def add(self, name: str, error: BaseException) -> None:
-        self._unsaved[name] = _Failure(error, self._list_beside())
-
-    def _list_beside(self) -> AbstractSet[object]:
-        if lineage := _list_lineage():
-            return {task for each in lineage for task in asyncio.all_tasks(each.get_loop())} - lineage
-        # A pool's thread is included, because it goes on with unrelated work after its own failure.
-        others = {thread for thread in threading.enumerate() if thread.ident != self.thread}
-        return others if threading.current_thread() in others else set()
+        failure = self._by_step[name] = _unsaved.setdefault(id(error), _Failure(error))
+        if _flow.get():
+            start_flow().receive(error)
+            failure.threads = None if _find_task() else threading.enumerate()
 
     def remove(self, name: str) -> None:
-        self._unsaved.pop(name, None)
+        self._by_step.pop(name, None)
 
-    def find_handled(self, starting: str) -> dict[str, BaseException]:
+    def find_handled(self, starting: str = "") -> dict[str, BaseException]:
         """Return the failures that the caller handles by starting a step. Retrying a failed step handles none."""
-        if self._unsaved.pop(starting, None) or not self._unsaved:
+        if self._by_step.pop(starting, None) or not self._by_step:
             return {}
-        runners, caught = _list_lineage() or (threading.current_thread(),), _list_caught()
+        flow, thread = _flow.get(), threading.current_thread()
+        received = (flow or _Flow()).fork().receive(sys.exception()).received
         return {
-            name: error
-            for name, (error, beside) in list(self._unsaved.items())
-            if beside.isdisjoint(runners) or id(error) in caught
+            name: each.error
+            for name, each in list(self._by_step.items())
+            if id(each.error) in received or (not flow and each.threads and thread not in each.threads)
         }
-
-
-def _list_caught() -> set[int]:
-    """Return the IDs of the exception that is being handled, and of its causes and members."""
-    found, remaining = set(), [sys.exception()]
-    while remaining:
-        if (each := remaining.pop()) is not None and id(each) not in found:
-            found.add(id(each))
-            remaining += [each.__cause__, each.__context__]
-            remaining += each.exceptions if isinstance(each, BaseExceptionGroup) else ()
-    return found

@@ -2,6 +2,7 @@
 
 import json
 import sys
+from asyncio import CancelledError
 from collections.abc import Mapping
 from contextlib import nullcontext, suppress
 from contextvars import ContextVar
@@ -51,8 +52,8 @@ _LOST = Stop(StopKind.LOST, "lease lost; step or cursor not saved")
 #: The types of a value that could not be stored. The reason is stored in its place.
 _NOT_STORED = '{"is_missing": true}'
 
-#: The store and name of the innermost open step. An inline job can run inside a step of another job.
-_open_step = ContextVar[tuple[object, str | None]]("pgbroker_open_step", default=(None, None))
+#: The store, name and object of the innermost open step. An inline job can run inside a step of another job.
+_open_step = ContextVar[tuple[object, str, object]]("pgbroker_open_step", default=(None, "", None))
 
 
 class StepStore:
@@ -127,8 +128,8 @@ class StepStore:
 
     @property
     def position(self) -> Position:
-        store, name = _open_step.get()
-        return Position(name if store is self else None, self._cursors_saved)
+        store, name, step = _open_step.get()
+        return Position(name if store is self else "", (step, self._cursors_saved))
 
     def _is_in_transaction(self) -> bool:
         gateway = CallerGateway(self._database)
@@ -157,9 +158,7 @@ class StepStore:
     def begin(self, name: str, handled: Mapping[str, BaseException]) -> None:
         """Prepare to run a new step: save the ``handled`` failures, or raise the step's own from an earlier attempt."""
         try:
-            for failed, error in handled.items():
-                if self._save_failure(name_failure(failed), error):
-                    self.failures.remove(failed)
+            self.save_failures(handled)
             if name_failure(name) in self._known:
                 error = restore_error(require(self.recall(name_failure(name))))
                 error.add_note(
@@ -170,6 +169,11 @@ class StepStore:
         except BaseException:
             self.forget(name)
             raise
+
+    def save_failures(self, handled: Mapping[str, BaseException]) -> None:
+        for name, error in handled.items():
+            if self._save_failure(name_failure(name), error):
+                self.failures.remove(name)
 
     def _save_failure(self, name: str, error: BaseException) -> bool:
         value = save_error(error, self._keep_storable)
@@ -318,7 +322,7 @@ class Step:
                 f"{error} In an async handler, use `async with ctx.step({self.name!r})`."
             ) from error
         self._prepare(self._enter())
-        _open_step.set((self._step_store, self.name))
+        _open_step.set((self._step_store, self.name, self))
         return self
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
@@ -332,13 +336,17 @@ class Step:
             self._step_store.forget(self.name)
 
     async def __aenter__(self) -> "Step":
-        await self._step_store.aread()
-        handled = self._enter()
-        if handled or self._step_store.needs_query(self.name):
-            await sync_to_async(self._prepare)(handled)
-        else:
-            self._prepare(handled)
-        _open_step.set((self._step_store, self.name))
+        try:
+            await self._step_store.aread()
+            handled = self._enter()
+            if handled or self._step_store.needs_query(self.name):
+                await sync_to_async(self._prepare)(handled)
+            else:
+                self._prepare(handled)
+        except CancelledError as error:  # A timeout around the step can expire before it begins.
+            self._step_store.fail(self.name, error)
+            raise
+        _open_step.set((self._step_store, self.name, self))
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
