@@ -9,9 +9,9 @@ import sys
 import threading
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
-from weakref import WeakValueDictionary
+from weakref import WeakValueDictionary, ref
 
 
 @dataclass(eq=False)
@@ -22,9 +22,7 @@ class _Failure:
 
 
 #: Unsaved failures by the ``id()`` of their exception.
-type _Failures = WeakValueDictionary[int, _Failure]
-
-_unsaved: _Failures = WeakValueDictionary()
+_unsaved: WeakValueDictionary[int, _Failure] = WeakValueDictionary()
 
 
 @dataclass
@@ -33,7 +31,7 @@ class _Flow:
 
     #: The task's ``id()``, because a reference would be a cycle.
     task: int | None = None
-    received: _Failures = field(default_factory=WeakValueDictionary)
+    received: frozenset[ref[_Failure]] = frozenset()
 
     def receive(self, error: BaseException | None) -> "_Flow":
         """Add the failures among an exception, its causes and its members."""
@@ -43,11 +41,12 @@ class _Flow:
                 seen.add(id(each))
                 remaining += [each.__cause__, each.__context__]
                 remaining += each.exceptions if isinstance(each, BaseExceptionGroup) else ()
-        self.received.update({key: failure for key in seen if (failure := _unsaved.get(key))})
+        if new := [ref(failure) for key in seen if (failure := _unsaved.get(key))]:
+            self.received = frozenset(each for each in (*self.received, *new) if each())
         return self
 
     def fork(self, task: int | None = None) -> "_Flow":
-        return _Flow(task, self.received.copy())
+        return _Flow(task, self.received)
 
 
 _flow: ContextVar[_Flow | None] = ContextVar("pgbroker_flow", default=None)
@@ -113,5 +112,5 @@ class StepFailures:
         return {
             name: each.error
             for name, each in list(self._by_step.items())
-            if id(each.error) in received or (not flow and each.threads and thread not in each.threads)
+            if ref(each) in received or (not flow and each.threads and thread not in each.threads)
         }
