@@ -85,7 +85,7 @@ class Shop:
     async def saga_in_tasks(self, ctx):
         await self.astep(ctx, "charge")
         try:
-            await asyncio.gather(self.astep(ctx, "ship"))
+            await asyncio.create_task(self.astep(ctx, "ship"))
         except ShippingError:
             await asyncio.gather(self.astep(ctx, "refund"))
             raise
