@@ -144,3 +144,30 @@ def test_a_queue_that_is_not_fair_keeps_its_order(declare, connect, take):
     handles = [*fill(job, "large", 6, "plain"), *fill(job, "small", 1, "plain")]
 
     assert [claim.id for claim in take(7, worker)] == ids(handles)
+
+
+@pytest.mark.parametrize(
+    "limit", [{"rate_limit": BUDGET}, {"concurrency": 1}, {"rate_limit": BUDGET, "concurrency": 1}]
+)
+@pytest.mark.parametrize(("busy", "quiet"), [("plain", "default"), ("default", "plain")])
+def test_a_fair_and_an_ordinary_queue_take_turns(declare, connect, take, *, limit, busy, quiet):
+    job = declare(**limit)(call)
+    workers = [connect(busy), connect(quiet)]
+    fill(job, "large", 50, busy)
+    take(2, *workers)
+
+    fill(job, "small", 1, quiet)
+
+    assert "small" in tenants(take(4, *workers))
+
+
+@pytest.mark.parametrize(("number", "slots"), [(31, 5), (32, 5), (45, 4), (70, 8)])
+def test_every_tenant_gets_turns_around_the_number_that_a_key_remembers(declare, connect, take, number, slots):
+    job = declare(concurrency=slots)(call)
+    workers = [connect(), connect("plain")]
+    fill(job, "ordinary", 6, "plain")
+    for each in range(number):
+        fill(job, f"t{each}", 6)
+    take(number, *workers)  # The first jobs start before the others are parked.
+
+    assert len(set(tenants(take(2 * number, *workers)))) == number + 1

@@ -17,7 +17,8 @@ INDEXES = {
     "job_blocked": ("(id) WHERE (state = 3)", "Blocked jobs are counted and repaired without reading the backlog."),
     "job_parked": ("(parked_on, claim_order, id) WHERE (state = 4)", "A key with room wakes its first parked jobs."),
     "job_parked_fair": (
-        "(parked_on, fair_tenant_id, claim_order, id) WHERE ((state = 4) AND (fair_tenant_id IS NOT NULL))",
+        "(parked_on, COALESCE(fair_tenant_id, (0)::bigint), claim_order, id) "
+        "WHERE ((state = 4) AND (COALESCE(fair_tenant_id, (0)::bigint) >= 0))",
         "The tenants of a fair queue take turns on a key.",
     ),
     "job_expiring": (

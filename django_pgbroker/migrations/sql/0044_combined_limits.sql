@@ -1,6 +1,6 @@
--- Finds the tenants of fair queues that wait for a key, and the first jobs of each.
-create index job_parked_fair on pgbroker.job (parked_on, fair_tenant_id, claim_order, id)
-    where state = 4 and fair_tenant_id is not null;
+-- Finds the tenants that wait for a key, and the first jobs of each. The jobs of queues that aren't fair are the tenant 0.
+create index job_parked_fair on pgbroker.job (parked_on, coalesce(fair_tenant_id, 0), claim_order, id)
+    where state = 4 and coalesce(fair_tenant_id, 0) >= 0;
 
 alter table pgbroker.limit_job_type
     -- Whether each job of a chunk adds its cost. Otherwise the chunk counts as one job.
@@ -12,7 +12,7 @@ alter table pgbroker.limit_key
     add column mean_cost float8,
     -- The end of a Retry-After.
     add column paused_until timestamptz,
-    -- How much each tenant has used ahead of the others, and which was served last.
+    -- How much each tenant has used ahead of the others, and where the ring of equal tenants starts.
     add column turns jsonb,
     add column last_tenant_id bigint,
     -- On the key of a chunk, the job that waits for limits on its behalf.

@@ -183,6 +183,16 @@ format(key_pattern, variadic array(
 ))
 
 
+-- fragment: needed_keys
+-- The FROM item "needed": the keys that the handed-over jobs need, in order. See lock_job_keys and check_turns.
+unnest(
+    {{ passed('pgbroker.needed_by', bigint[]) }},
+    {{ passed('pgbroker.needed_keys', bigint[]) }},
+    {{ passed('pgbroker.needed_costs', float8[]) }},
+    {{ passed('pgbroker.out_of_turn', boolean[]) }}
+) with ordinality as needed (job_id, key_id, cost, is_behind_tenant, position)
+
+
 -- fragment: next_transaction_id
 -- No transaction from this ID on is visible to the statement.
 (select pg_snapshot_xmax(pg_current_snapshot())::text::bigint)

@@ -103,12 +103,7 @@ wanted as materialized (
                 ((select claim_order from pgbroker.job where job.id = job_id), job_id) > (first_parked_order, first_parked_id)
             else false
         end as is_out_of_turn
-    from unnest(
-        {{ passed('pgbroker.needed_by', bigint[]) }},
-        {{ passed('pgbroker.needed_keys', bigint[]) }},
-        {{ passed('pgbroker.needed_costs', float8[]) }},
-        {{ passed('pgbroker.out_of_turn', boolean[]) }}
-    ) with ordinality as needed (job_id, key_id, cost, is_behind_tenant, position)
+    from {{ needed_keys }}
     -- A full join can't become a nested loop, whatever the estimates.
     full join held on held.id = key_id
 ),

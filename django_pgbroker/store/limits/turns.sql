@@ -2,13 +2,16 @@
 --
 -- This is start-time fair queueing. limit_key.turns has, by tenant ID, the cost that each tenant has used ahead of the
 -- others, divided by its weight. The tenant with the least goes next, and equal ones go in a ring that starts after
--- last_tenant_id. The jobs of other queues keep their claim order, and count together as the tenant 0.
--- Only the next 32 tenants of the ring are read and remembered, so more than that take turns job by job.
+-- last_tenant_id. The jobs of other queues keep their claim order, and are the tenant 0.
+--
+-- Waking and admission must agree on which job is first, or a woken job is parked again forever. So the order depends only
+-- on the key's row. It remembers up to 32 tenants, so the first job is always among the next 64 tenants of the ring, and
+-- no more are read. More tenants than that take turns job by job.
 
 
 -- fragment: key_turns
 -- The turns on the keys in the bigint[] $1 that tenants can share. waiting_tenants has the next tenants of the ring with jobs
--- of a fair queue parked on the key, in order.
+-- parked on the key, in order.
 select
     shared.*,
     case when shared.parked_from < 'infinity' then array(
@@ -18,11 +21,11 @@ select
             select next.id, coalesce(first_id, next.id)
             from ring
             cross join lateral (
-                select coalesce({{ next_parked_tenant(shared, ring.tenant_id) }}, {{ next_parked_tenant(shared, 0) }}) as id offset 0
+                select coalesce({{ next_parked_tenant(shared, ring.tenant_id) }}, {{ next_parked_tenant(shared, -1) }}) as id offset 0
             ) as next
-            where next.id <> coalesce(first_id, 0)
+            where next.id <> coalesce(first_id, -1)
         )
-        select ring.tenant_id from ring where first_id is not null limit 32
+        select ring.tenant_id from ring where first_id is not null limit 64
     ) else '{}' end as waiting_tenants
 from unnest($1) as wanted_key (id)
 cross join lateral (
@@ -38,25 +41,23 @@ offset 0
 -- fragment: needed_turns
 -- The keys that the handed-over jobs need, in order, with the job's tenant for the turns.
 select needed.*, job.*
-from unnest(
-    {{ passed('pgbroker.needed_by', bigint[]) }},
-    {{ passed('pgbroker.needed_keys', bigint[]) }},
-    {{ passed('pgbroker.needed_costs', float8[]) }}
-) with ordinality as needed (job_id, key_id, cost, position)
+from {{ needed_keys }}
 cross join lateral (
     select coalesce(fair_tenant_id, 0) as tenant_id, claim_order, state from pgbroker.job where job.id = job_id offset 0
 ) as job
 
 
 -- fragment: next_parked_tenant
--- The first tenant with an ID above $2 that has a job of a fair queue parked on the key_turns row $1, or null.
-(
-    select fair_tenant_id
-    from pgbroker.job
-    where fair_tenant_id > $2 and {{ is_parked_on($1.id, $1.parked_from) }}
-    order by fair_tenant_id, claim_order, job.id
-    limit 1
-)
+-- The first tenant with an ID above $2 that has a job parked on the key_turns row $1, or null.
+(select coalesce(fair_tenant_id, 0) {{ parked_by_tenant($1, > $2) }} limit 1)
+
+
+-- fragment: parked_by_tenant
+-- The jobs that are parked on the key_turns row $1, by tenant. $2: a comparison for the tenant's ID
+-- ">= 0" is the predicate that keeps other statements off the index.
+from pgbroker.job
+where coalesce(fair_tenant_id, 0) >= 0 and coalesce(fair_tenant_id, 0) $2 and {{ is_parked_on($1.id, $1.parked_from) }}
+order by coalesce(fair_tenant_id, 0), claim_order, job.id
 
 
 -- fragment: parked_in_turn
@@ -70,7 +71,7 @@ from (
     from (
         select *
         from ({{ parked_jobs($1.id, $1.parked_from) }} limit $2) as oldest
-        where fair_tenant_id is null or fair_tenant_id = any ($1.waiting_tenants)
+        where coalesce(fair_tenant_id, 0) = any ($1.waiting_tenants)
         union
         select own.*
         from (
@@ -79,9 +80,7 @@ from (
         ) as share
         cross join lateral (
             select id, claim_order, queue_id, fair_tenant_id
-            from pgbroker.job
-            where fair_tenant_id between share.tenant_id and share.tenant_id and {{ is_parked_on($1.id, $1.parked_from) }}
-            order by fair_tenant_id, claim_order, id
+            {{ parked_by_tenant($1, between share.tenant_id and share.tenant_id) }}
             limit share.jobs
         ) as own
     ) as found
@@ -98,7 +97,7 @@ array[
 
 
 -- name: check_turns
--- purpose: pass on to admit_jobs which of the handed-over jobs must leave a key to a parked job, where tenants wait for it
+-- purpose: pass on to admit_jobs which of the handed-over jobs must leave a key to a parked job
 -- index:   limit_key_pkey, job_pkey, job_parked, job_parked_fair
 with contested as materialized (
     select shared.*, first.turn as first_turn, first.claim_order as first_order, first.id as first_id
@@ -121,8 +120,10 @@ select set_config('pgbroker.out_of_turn', array(
 -- name: save_turns
 -- purpose: charge the jobs that admit_jobs has leased to their tenants
 -- locks:   nothing new; the transaction holds the keys
--- index:   limit_key_pkey, job_pkey, job_parked_fair
--- The lowest start among the served tenants becomes the new zero. A key that no tenant waits for has no turns.
+-- index:   limit_key_pkey, job_pkey
+-- The lowest start among the served tenants becomes the new zero. The ring only moves when tenants are forgotten.
+-- The last 16 are kept, so that a woken job keeps its turn when later ones are claimed first. A key that no job waits for
+-- has no turns.
 with served as materialized (
     select jsonb_object_agg(key_id, used) as by_key, array_agg(key_id) as key_ids
     from (
@@ -142,19 +143,24 @@ turned as materialized (
     cross join lateral (select (select by_key from served) -> shared.id::text as used offset 0) as own
     cross join lateral (
         select
-            jsonb_object_agg(tenant_id, ahead) filter (where ahead > 0 and waiting_tenants <> '{}') as turns,
-            waiting_tenants[max(array_position(waiting_tenants, tenant_id)) filter (where is_served)] as last_tenant_id
+            jsonb_object_agg(tenant_id, ahead) filter (where is_kept and parked_from < 'infinity') as turns,
+            (array_agg(tenant_id order by place) filter (where not is_kept))[1] as last_tenant_id
         from (
-            select tenant_id, is_served, start + coalesce(cost, 0) - min(start) filter (where is_served) over () as ahead
+            select *, row_number() over backward as place, count(*) over () <= 32 or row_number() over backward <= 16 as is_kept
             from (
-                select
-                    tenant_id, used ? tenant_id::text as is_served, (used ->> tenant_id::text)::float8 as cost,
-                    coalesce((shared.turns ->> tenant_id::text)::float8, 0) as start
-                from (select unnest(waiting_tenants || 0::bigint) union select jsonb_object_keys(used)::bigint) as tenants (tenant_id)
-            ) as starts
-        ) as moved
+                select tenant_id, start + coalesce(cost, 0) - min(start) filter (where cost is not null) over () as ahead
+                from (
+                    select
+                        tenant_id::bigint, (used ->> tenant_id)::float8 as cost,
+                        coalesce((shared.turns ->> tenant_id)::float8, 0) as start
+                    from jsonb_object_keys(used || coalesce(shared.turns, '{}')) as tenant_id
+                ) as starts
+            ) as moved
+            where ahead > 0
+            window backward as (order by tenant_id > coalesce(shared.last_tenant_id, 0), tenant_id desc)
+        ) as placed
     ) as next
-    where waiting_tenants <> '{}' or shared.turns is not null
+    where next.turns is distinct from shared.turns
 )
 update pgbroker.limit_key
 set turns = turned.turns, last_tenant_id = coalesce(turned.last_tenant_id, limit_key.last_tenant_id)
