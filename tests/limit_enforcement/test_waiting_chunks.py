@@ -98,17 +98,30 @@ def test_a_job_does_not_wait_until_it_expires(embed, connect_chunks, at):
 
 
 @pytest.mark.parametrize("is_fair", [False, True])
-def test_an_overdue_backlog_of_several_tenants_forms_full_chunks(embed, connect_chunks, at, settings, is_fair):
+def test_an_overdue_backlog_of_several_tenants_has_few_partial_chunks(embed, connect_chunks, at, settings, is_fair):
     settings.PGBROKER = {"QUEUES": {"default": {"fair": is_fair}}}
     job, worker = embed(), connect_chunks()
-    for _ in range(4):
+    for _ in range(20):
         for tenant in "abc":
             job.using(tenant=tenant).enqueue_many([{}] * 5)
     at(100)
 
-    chunks = [[claim.tenant_name for claim in take(worker)] for _ in range(6)]
+    sizes = [len(claims) for claims in iter(lambda: take(worker), [])]
 
-    assert sorted(chunks) == [[tenant] * 10 for tenant in "aabbcc"]
+    assert sum(sizes) == 300
+    assert len(sizes) <= 30 + 3
+
+
+@pytest.mark.parametrize("apart", ["tenant", "key"])
+def test_due_chunks_do_not_wait_for_jobs_that_cannot_join_them(embed, connect_chunks, at, apart):
+    job, worker = embed(concurrency=Concurrency(1, key="{host}", per_tenant=True)), connect_chunks()
+    for number in range(50):
+        job.using(tenant=f"t{number}" if apart == "tenant" else "t").enqueue(host=number if apart == "key" else "a")
+    assert take(worker) == []
+
+    at(60)
+
+    assert [(len(worker.poll(1)), worker.status.parked) for _ in range(50)] == [(1, 0)] * 50
 
 
 def test_a_rate_limit_counts_calls(embed, connect_chunks, at):
@@ -131,16 +144,32 @@ def test_without_chunk_wait_a_limit_still_counts_jobs(embed, connect_chunks, at)
     assert len(take(worker)) == 3
 
 
-@pytest.mark.parametrize(("cost", "size", "seconds"), [("{tokens}", 10, 50), (1, 10, 10), (30, 3, 90), (500, 1, 500)])
-def test_a_cost_adds_up_but_never_beyond_one_period(embed, connect_chunks, at, *, cost, size, seconds):
-    job, worker = embed(rate_limit=RateLimit(100, per=100, cost=cost)), connect_chunks()
+@pytest.mark.parametrize(("cost", "size", "seconds"), [("{tokens}", 10, 50), (1, 10, 10), (30, 3, 90), (5000, 1, 5000)])
+def test_a_cost_adds_up_to_a_tenth_of_the_limit(embed, connect_chunks, at, *, cost, size, seconds):
+    job, worker = embed(rate_limit=RateLimit(1000, per=1000, cost=cost)), connect_chunks()
     job.enqueue_many([{"tokens": 5}] * 30)
 
     assert len(take(worker)) == size
     at(seconds - 1)
     assert take(worker) == []
-    at(seconds + 1)
+    at(seconds * 1.02 + 1)
     assert len(take(worker)) == size
+
+
+@pytest.mark.parametrize(("tokens", "burst", "size"), [(900, 1, 1), (240, 1, 4), (900, 9000, 10)])
+def test_the_calls_of_a_backlog_stay_within_the_budget(embed, connect_chunks, at, *, tokens, burst, size):
+    job, worker = embed(rate_limit=RateLimit(10_000, per=40, burst=burst, cost="{tokens}")), connect_chunks()
+    job.enqueue_many([{"tokens": tokens}] * 300)
+
+    now, calls = 0, []
+    while now < 50:
+        while claims := take(worker):
+            calls.append((now, len(claims)))
+        at(now := now + worker.status.token_seconds)
+
+    peak = max(sum(jobs for time, jobs in calls if first <= time < first + 40) for first, _ in calls)
+    assert max(jobs for _, jobs in calls) == size
+    assert 9000 <= peak * tokens <= 10_000 + burst - 1
 
 
 def test_a_concurrency_limit_counts_the_calls_of_each_key(embed, connect_chunks, at):

@@ -6,18 +6,6 @@
 -- a chunk waits for limits, takes turns and holds a slot as one job does. Waking a job only asks for another look at its key.
 
 
--- fragment: can_join_chunk
--- Whether this worker can run the row "job" in a chunk of jobs with the suspicion $1. The claim has checked the rest of can_take.
-queue_id = %(queue_id)s::bigint and suspicion = $1 and expires_at > pgbroker.clock()
-and {{ is_known_version({{ payload_version }}) }}
-
-
--- fragment: is_left_pending
--- Whether the claim could have found the pending row "job", but didn't.
-state = {{ job.pending }} and job_type_id = any (%(job_type_ids)s::bigint[]) and lapses = 0
-and id not in (select unnest({{ passed('pgbroker.limited_jobs', bigint[]) }})) and {{ can_join_chunk(0) }}
-
-
 -- name: gather_chunk
 -- purpose: between lock_job_keys and admit_jobs, park the handed-over jobs on the keys of their chunks, and hand over the
 --          first chunk that is ready instead
@@ -26,17 +14,13 @@ and id not in (select unnest({{ passed('pgbroker.limited_jobs', bigint[]) }})) a
 -- returns: how many jobs were parked
 -- moves:   pending -> parked, parked -> pending
 -- locks:   the parked jobs of that chunk, skipping locked rows; the transaction holds the keys
--- index:   job_pkey, job_parked, job_claim, job_fair, limit_key_pkey
+-- index:   job_pkey, job_parked, limit_key_pkey
 -- A job that can expire waits for at most half of its time. Suspects don't wait, and neither do a breaker's probes, which
--- go through admission one by one. A partial chunk isn't ready while pending jobs may fill it. Every other ready chunk keeps
--- a pending job for the next claim. A call ends before its cost would exceed a rate limit's whole period.
+-- go through admission one by one. Every other ready chunk keeps a pending job for the next claim.
+-- A call that costs more than a rate limit's burst leaves a debt, so a period can end with one call too many. Such a call
+-- is cut at a tenth of the limit, and pays the next larger 1/n of it, so that only whole calls fill a period.
 with needed as materialized (
-    select *
-    from unnest(
-        {{ passed('pgbroker.needed_by', bigint[]) }},
-        {{ passed('pgbroker.needed_keys', bigint[]) }},
-        {{ passed('pgbroker.needed_costs', float8[]) }}
-    ) with ordinality as needed (job_id, key_id, cost, position)
+    select * from {{ needed_keys }}
 ),
 handed as materialized (
     select job.*, key_id, position, key_id in (select unnest({{ passed('pgbroker.held_keys', bigint[]) }})) as is_held
@@ -45,7 +29,7 @@ handed as materialized (
         offset 0
     ) as keys
     cross join lateral (
-        select id, claim_order, available_at, expires_at, suspicion, fair_tenant_id from pgbroker.job where id = job_id offset 0
+        select id, claim_order, available_at, expires_at, suspicion from pgbroker.job where id = job_id offset 0
     ) as job
     where limit_id < 0
       and not exists (
@@ -57,7 +41,7 @@ gathering as materialized (
     select arrived.*, limit_key.*, waiting.*
     from (
         select
-            key_id, min(position) as position, max(suspicion) as level, max(fair_tenant_id) as tenant_id,
+            key_id, min(position) as position, max(suspicion) as level,
             min(claim_order) as first_order, array_agg(id order by position) as arrived_ids
         from handed
         where is_held
@@ -83,7 +67,8 @@ gathering as materialized (
             (
                 select id, claim_order, available_at, expires_at
                 from pgbroker.job
-                where {{ is_parked_on(key_id, parked_from) }} and {{ can_join_chunk(level) }}
+                where {{ is_parked_on(key_id, parked_from) }} and queue_id = %(queue_id)s::bigint and suspicion = level
+                  and expires_at > pgbroker.clock() and {{ is_known_version({{ payload_version }}) }}
                 order by claim_order, id
                 limit %(size)s::bigint
             )
@@ -92,21 +77,7 @@ gathering as materialized (
     ) as waiting
 ),
 judged as materialized (
-    select
-        *,
-        case
-            when has_leader then false
-            when level > 0 or cardinality(ids) >= %(size)s::bigint then true
-            when due_at > pgbroker.clock() then false
-            when tenant_id is null then (select true from pgbroker.job where {{ is_left_pending }} order by claim_order, id limit 1) is null
-            else (
-                select true
-                from pgbroker.job
-                where fair_tenant_id between gathering.tenant_id and gathering.tenant_id and {{ is_left_pending }}
-                order by fair_tenant_id, claim_order, id
-                limit 1
-            ) is null
-        end as is_ready
+    select *, not has_leader and (level > 0 or cardinality(ids) >= %(size)s::bigint or due_at <= pgbroker.clock()) as is_ready
     from gathering
 ),
 chosen as materialized (
@@ -128,15 +99,15 @@ locked as materialized (
     ) as ids
 ),
 costs as materialized (
-    select
-        key_id, position, sum(cost) over (partition by key_id order by position) as total,
-        (select maximum from pgbroker.job_limit where job_limit.id = limit_id) as maximum
+    select key_id, position, sum(cost) over (partition by key_id order by position) as total, maximum, burst
     from ({{ job_keys((select ids from locked)) }} offset 0) as keys
+    cross join lateral (select maximum, burst from pgbroker.job_limit where job_limit.id = limit_id offset 0) as job_limit
     where limit_id in (select limit_id from pgbroker.limit_job_type where has_cost and job_type_id = any (%(job_type_ids)s::bigint[]))
 ),
 chunk as materialized (
-    select ids[:coalesce((select greatest(min(position) - 1, 1) from costs where total > maximum having count(*) > 0), cardinality(ids))] as ids,
-        ids[1] as leader_id
+    select ids[:coalesce(
+        (select greatest(position - 1, 1) from costs where total > greatest(burst, maximum / 10) order by position limit 1), cardinality(ids)
+    )] as ids, ids[1] as leader_id
     from locked
 ),
 parking as materialized (
@@ -164,7 +135,7 @@ saved as (
         wake_at = case when not (is_ready or has_leader) then greatest(due_at, pgbroker.clock()) end,
         wake_queue_id = %(queue_id)s::bigint
     from judged
-    where limit_key.ctid = row_version
+    where limit_key.ctid = row_version and key_id in (select unnest(keys) from parking union all select key_id from chosen)
 ),
 -- The leader has the same keys as each job that has arrived for its chunk.
 remaining as materialized (
@@ -172,7 +143,11 @@ remaining as materialized (
     union all
     select
         leader_id, key_id,
-        coalesce((select total from costs where costs.key_id = needed.key_id and costs.position = cardinality(ids)), cost),
+        coalesce((
+            select case when total > burst and total < maximum then maximum / floor(maximum / total) else total end
+            from costs
+            where costs.key_id = needed.key_id and costs.position = cardinality(ids)
+        ), cost),
         position
     from needed, chunk
     where job_id = (select arrived_ids[1] from chosen)
