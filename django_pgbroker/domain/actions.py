@@ -353,7 +353,7 @@ SET_LIMIT = Action(
     consequence=_("The values stay in effect, even after a deploy, until you reset them. Running jobs continue."),
     is_primary=True,
     help="Change a limit, or add one to a job type, queue:NAME, tenant:NAME or tenant:*. Options you omit keep their "
-    "values. Your values stay in effect, even after a deploy, until you reset them.",
+    "values. Your values stay in effect, even after a deploy, until you reset them. A pause after a Retry-After ends.",
     examples="stripe --rate 50 --per 60\nqueue:mail --concurrency 5\ntenant:acme --weight 20 --reason 'upgraded'",
 )
 RESET_LIMIT = Action(
@@ -365,7 +365,7 @@ RESET_LIMIT = Action(
     ),),
     title=_("Reset %(target)s"), condition=lambda limit: limit.overridden_at is not None,
     help="Return a limit to its declared values, or remove it if it isn't declared. Without --kind, all of its values "
-    "are reset.",
+    "are reset. A pause after a Retry-After ends.",
     examples="stripe\ntenant:acme --kind concurrency",
 )
 

@@ -41,7 +41,9 @@ def describe_count(count: Count) -> str:
 
 
 def describe_usage(limit: Any, usage: KeyUsage) -> str:
-    """Return ``2 of 5 running`` or ``3 of 10 tokens left``."""
+    """Return ``2 of 5 running``, ``3 of 10 tokens left`` or the rest of a pause."""
+    if usage.paused_seconds is not None:
+        return _("paused for another %(duration)s") % {"duration": describe_seconds(usage.paused_seconds)}
     if usage.tokens is None:
         counts = {"count": format_count(usage.running or 0), "total": format_count(limit.maximum)}
         return _("%(count)s of %(total)s running") % counts
@@ -66,12 +68,14 @@ def limit_sections(overview: LimitOverview) -> list[Section]:
         *optional((_("Set by"), limit.overridden_by), (_("Set at"), limit.overridden_at)),
         _applies_to(limit),
     ]
-    remark = ""
+    remark, tone = "", "" if limit.maximum else "amber"
     if limit.maximum == 0:
         remark = _("No jobs start until you raise or reset this limit.")
+    elif any(each.paused_seconds for each in overview.keys):
+        remark, tone = _("A server's Retry-After has paused jobs. To end the pause, set or reset this limit."), "amber"
     elif overview.kind is LimitKind.WEIGHT:
         remark = _("Fair queues serve tenants in proportion to their weights.")
-    return [Section(_("Limit"), fields, remark=remark, tone="" if limit.maximum else "amber"), *_usage(overview)]
+    return [Section(_("Limit"), fields, remark=remark, tone=tone), *_usage(overview)]
 
 
 def queue_limits_section(overviews: Sequence[LimitOverview]) -> Section:
@@ -137,11 +141,11 @@ def _limit_wait(wait: LimitWait) -> Section:
     if not wait.is_full:
         reason = _("The limit has room again.")
         step = _("Parked jobs start in order. If none start, check that the queue has workers and is not paused.")
-    elif wait.paused_seconds is not None:
+    elif usage.paused_seconds is not None:
         reason = _("A server has sent a Retry-After, so the limit is paused for another %(duration)s.") % {
-            "duration": describe_seconds(wait.paused_seconds)
+            "duration": describe_seconds(usage.paused_seconds)
         }
-        step = _("Wait for the pause to end.")
+        step = _("Wait, or set or reset the limit to end the pause.")
     elif wait.next_token_seconds is not None:
         reason = _("The rate limit is used up. It allows the next start in %(duration)s.") % {
             "duration": describe_seconds(wait.next_token_seconds)

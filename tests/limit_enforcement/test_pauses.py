@@ -1,6 +1,9 @@
 """With ``pause_on_retry_after``, one job's ``Retry-After`` holds back the jobs that share its limit or breaker."""
 
+from io import StringIO
+
 import pytest
+from django.core.management import call_command
 
 from django_pgbroker import CircuitBreaker, Concurrency, JobState, RateLimit, Retry, Snooze
 from django_pgbroker.domain.attempt_results import decide_after_error
@@ -10,6 +13,8 @@ from django_pgbroker.domain.failures.breakers import BreakerState
 from django_pgbroker.domain.failures.retry_after import find_pause
 from django_pgbroker.models import Breaker, Execution, Job, LimitKey
 from django_pgbroker.operations.limits.overview import read_limit_waits
+from django_pgbroker.registry import registry
+from django_pgbroker.runtime.declarations import sync_limits
 from django_pgbroker.store.failures.breakers import Counts, record_breaker_counts
 from django_pgbroker.store.limits.admission import prune_limit_keys
 from django_pgbroker.worker.cycle import run_cycle
@@ -52,7 +57,7 @@ def test_the_key_is_paused_for_every_worker_and_type(declare, connect, at, gatew
 
     assert arguments_of(other.poll(), "host") == ["b"]
     assert other.status.token_seconds == pytest.approx(15)
-    assert read_limit_waits(Job.objects.get(pk=held.id), "default")[0].paused_seconds == pytest.approx(15)
+    assert read_limit_waits(Job.objects.get(pk=held.id), "default")[0].usage.paused_seconds == pytest.approx(15)
     at(14.9)
     assert (other.sweep(), other.claim()) == (0, [])
     at(15)
@@ -87,6 +92,41 @@ def test_the_longest_pause_wins_and_outlasts_pruning(declare, connect, at, gatew
     job.enqueue()
 
     assert worker.claim() == []
+
+
+def command(*arguments):
+    call_command("pgbroker_limits", *arguments, stdout=(output := StringIO()))
+    return output.getvalue()
+
+
+@pytest.mark.parametrize("limit", LIMITS)
+@pytest.mark.parametrize("action", ["set", "set the same value", "reset", "deploy"])
+def test_a_pause_is_shown_and_can_be_ended(declare, connect, at, limit, action):
+    job = declare("tests.ask", **limit)(call)
+    worker = connect()
+    job.using(max_attempts=1).enqueue()
+    throttle(worker, *worker.poll(), 86_400)
+    held = job.enqueue()
+    sync_limits("default")
+    assert worker.claim() == []
+    assert all("paused for" in command(*each) for each in (["show", "api"], ["list"]))
+
+    option, value = ("--rate", 10) if "rate_limit" in limit else ("--concurrency", 5)
+    if action == "deploy":
+        stored = registry.get("tests.ask")
+        object.__setattr__(
+            stored, "limits", tuple(each._replace(pauses_on_retry_after=False) for each in stored.limits)
+        )
+        sync_limits("default")
+    elif action == "reset":
+        command("reset", "api")
+    else:
+        command("set", "api", option, str(value + (action == "set")))
+
+    at(1)
+    assert worker.claim() == [held.id]
+    assert "paused for" not in command("show", "api")
+    assert ("paused_keys" in command("show", "api", "--json")) == (action != "deploy")
 
 
 def test_other_limits_and_stale_claims_pause_nothing(declare, connect, at):

@@ -28,6 +28,7 @@ from django_pgbroker.runtime.db.notifier import notify_each_on_commit
 from django_pgbroker.runtime.declarations import declare_late_types
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits import definitions
+from django_pgbroker.store.limits.pauses import end_pauses
 from django_pgbroker.store.limits.usage import StoredLimit, find_limit_targets, find_limits
 from django_pgbroker.store.names import Names, find_missing_names
 
@@ -53,7 +54,7 @@ def set_limit(
     """Change a limit, or add one to a job type, queue or tenant.
 
     Values that you omit stay as they are. Your values override the declared ones, even after a deploy, until you call
-    `reset_limit()`. Running jobs are not interrupted.
+    `reset_limit()`. Running jobs are not interrupted. A pause after a `Retry-After` ends.
 
     Args:
         name: The name of an existing limit, a job type, `queue:NAME`, `tenant:NAME`, or `tenant:*` for every tenant.
@@ -68,7 +69,7 @@ def set_limit(
         using: The database alias. Defaults to the `DATABASE` setting.
 
     Returns:
-        `False` if the limit already had these values, otherwise `True`.
+        `False` if the limit already had these values and wasn't paused, otherwise `True`.
 
     Raises:
         UnknownLimit: No limit, job type, queue or tenant has this name.
@@ -99,7 +100,7 @@ def set_limit(
             if value.kind not in stored:
                 _check_new(run.gateway, limit, value.kind, stored)
             definitions.override_limit(run.gateway, Limit(limit, value, *_split(limit)), run.actor.name)
-        return _record(run, limit, stored, [value.kind for value in changed])
+        return _finish(run, limit, stored, [value.kind for value in changed])
 
 
 def reset_limit(
@@ -113,11 +114,11 @@ def reset_limit(
 ) -> bool:
     """Undo `set_limit()`: return a limit to its declared values, or remove it if your code doesn't declare it.
 
-    Pass `"concurrency"`, `"rate"` or `"weight"` as `kind` to reset only that value. The other arguments and the
-    exceptions are the same as for `set_limit()`.
+    A pause after a `Retry-After` ends too. Pass `"concurrency"`, `"rate"` or `"weight"` as `kind` to reset only that
+    value. The other arguments and the exceptions are the same as for `set_limit()`.
 
     Returns:
-        `False` if the limit was not overridden, otherwise `True`.
+        `False` if the limit was neither overridden nor paused, otherwise `True`.
     """
     kinds = [each for each in LimitKind if kind in (None, each.label)]
     if not kinds:
@@ -126,7 +127,7 @@ def reset_limit(
         changed = [each for each in kinds if each in stored and stored[each].is_overridden]
         for each in changed:
             definitions.reset_limit(run.gateway, stored[each].id)
-        return _record(run, limit, stored, changed)
+        return _finish(run, limit, stored, changed)
 
 
 def check_limit_name(name: object) -> None:
@@ -221,19 +222,21 @@ def _complete_rate(
     return LimitValue(LimitKind.RATE, rate or base.maximum, per or base.per_seconds, burst or base.burst)
 
 
-def _record(run: ActionRun, name: str, before: _Stored, kinds: list[LimitKind]) -> bool:
-    """Audit the change of ``kinds`` and notify workers. Return whether there was a change."""
-    if not kinds:
+def _finish(run: ActionRun, name: str, before: _Stored, kinds: list[LimitKind]) -> bool:
+    """End the limit's pauses, audit the change of ``kinds`` and notify workers. Return whether there was a change."""
+    resumed = end_pauses(run.gateway, [each.id for each in before.values()])
+    if not (kinds or resumed):
         return False
     after, scope_names = find_limits(run.gateway, name), queue_or_tenant(name)
-    limit = {**before, **after}[kinds[0]]
+    limit = next(iter({**before, **after}.values()))
     tenant_id = limit.target_id if limit.scope is LimitScope.TENANT else None
-    run.audit(
-        {"limit": name, **scope_names}, _encode(before, kinds), _encode(after, kinds), tenant_id=tenant_id or None
-    )
+    old, new = _encode(before, kinds), _encode(after, kinds)
+    if resumed:
+        old["paused_keys"], new["paused_keys"] = len(resumed), 0
+    run.audit({"limit": name, **scope_names}, old, new, tenant_id=tenant_id or None)
     # Jobs waiting for a queue's own limit are pending. Maintenance wakes the jobs that other limits have parked.
-    if "queue" in scope_names:
-        notify_each_on_commit(run.gateway, [scope_names["queue"]])
+    if queues := {queue for queue in (scope_names.get("queue"), *resumed) if queue}:
+        notify_each_on_commit(run.gateway, queues)
     return True
 
 

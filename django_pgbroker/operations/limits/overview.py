@@ -50,6 +50,8 @@ class KeyUsage(NamedTuple):
     running: int | None
     tokens: float | None
     parked: Count
+    #: The time until a pause after a ``Retry-After`` ends.
+    paused_seconds: float | None = None
 
 
 @dataclass(frozen=True)
@@ -80,7 +82,6 @@ class LimitWait:
         is_full: ``False`` if the job is still parked although it could start now.
         next_token_seconds: The time until a rate limit has enough tokens for a job like this one.
         earlier_job: The job in the sequence that has to finish first.
-        paused_seconds: The time until the key's pause after a ``Retry-After`` ends.
     """
 
     limit: Any
@@ -88,7 +89,6 @@ class LimitWait:
     is_full: bool
     next_token_seconds: float | None = None
     earlier_job: Any = None
-    paused_seconds: float | None = None
 
 
 def read_usage(limits: Iterable[Any], shown: int = 1, using: str | None = None) -> list[LimitOverview]:
@@ -161,7 +161,7 @@ def _hide_keys[R: (UsageRow, JobKeyRow)](rows: Sequence[R], database: str) -> Se
 def _overview(limit: Any, rows: list[UsageRow]) -> LimitOverview:
     if not rows:
         return LimitOverview(limit)
-    rows = sorted(rows, key=lambda row: (-row.parked, row.room, row.tenant or "", row.key))
+    rows = sorted(rows, key=lambda row: (not row.paused_seconds, -row.parked, row.room, row.tenant or "", row.key))
     keys = [_key_usage(limit.value, row, row.parked) for row in rows]
     parked = Count(rows[0].all_parked)
     if not rows[0].is_exact:
@@ -175,7 +175,7 @@ def _key_usage(value: LimitValue | None, row: UsageRow | JobKeyRow, parked: int)
     if value is not None and value.burst is not None:
         # A bucket holds slightly more than its burst, and a job that costs more than the burst leaves a debt.
         running, tokens = None, value.burst if row.room is None else min(max(row.room, 0.0), value.burst)
-    return KeyUsage(row.key, row.tenant, running, tokens, Count.up_to(MAX_PARKED, parked))
+    return KeyUsage(row.key, row.tenant, running, tokens, Count.up_to(MAX_PARKED, parked), row.paused_seconds)
 
 
 def _limit_wait(limit: Any, row: JobKeyRow) -> LimitWait:
@@ -184,4 +184,4 @@ def _limit_wait(limit: Any, row: JobKeyRow) -> LimitWait:
         return LimitWait(limit, usage, is_full=limit.maximum == 0)
     missing = row.needed - row.room
     seconds = missing / row.tokens_per_second if row.tokens_per_second and missing > 0 else None
-    return LimitWait(limit, usage, missing > 0, seconds, paused_seconds=row.paused_seconds)
+    return LimitWait(limit, usage, missing > 0, seconds)

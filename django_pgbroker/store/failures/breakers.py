@@ -7,7 +7,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from django_pgbroker.domain.failures.breakers import BreakerState, DeclaredBreaker, StoredBreaker, list_ignored_errors
-from django_pgbroker.store.arrays import array_of_integers, array_of_texts
+from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 #: The number of jobs, in claim order, that are scanned for probes.
@@ -108,7 +108,7 @@ def record_breaker_counts(gateway: Gateway, counts: Mapping[int, Counts]) -> lis
         "ids": array_of_integers(ids),
         "failures": array_of_integers(counts[each].failures for each in ids),
         "successes": array_of_integers(counts[each].successes for each in ids),
-        "pauses": "{" + ",".join(repr(counts[each].pause_seconds) for each in ids) + "}",
+        "pauses": array_of_numbers(counts[each].pause_seconds for each in ids),
     }
     return [CountedBreaker._make(row) for row in gateway.fetch("record_breaker_counts", params)]
 

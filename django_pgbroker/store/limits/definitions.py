@@ -14,6 +14,7 @@ from django_pgbroker.registry import registry
 from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.enqueue import write_json
 from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.limits.pauses import end_pauses, find_pausing_limits
 
 
 def has_limits(gateway: CallerGateway) -> bool:
@@ -30,8 +31,10 @@ def declare_limits(gateway: CallerGateway, limits: Collection[Limit], owner: str
     """Make the stored limits of ``owner`` and the registered job types match ``limits``. Operators' values stay."""
     _follow_renames(gateway, limits)
     params = {"limits": _limits_as_json(limits), "owner": owner, "job_types": array_of_texts(registry.names())}
+    pausing = find_pausing_limits(gateway)
     for name in ("declare_limits", "attach_limits", "undeclare_limits", "count_running_jobs"):
         gateway.execute(name, params)
+    end_pauses(gateway, pausing - find_pausing_limits(gateway))
 
 
 def find_missing_limits(gateway: CallerGateway, limits: Collection[Limit]) -> list[Limit]:

@@ -23,3 +23,27 @@ where (limit_id, (select type_ids from failed)[position]) in (
 group by 1, 2, 3, 4
 order by key_id
 on conflict (id) do update set paused_until = greatest(limit_key.paused_until, excluded.paused_until);
+
+
+-- name: end_pauses
+-- purpose: end the pauses of limits now, and make the timers due that wake their jobs
+-- params:  ids bigint[]
+-- returns: for each key that was paused, the name of the queue that waits for its timer, or null
+-- locks:   the paused rows of limit_key by id, waited for
+-- index:   limit_key_limit, limit_key_pkey
+update pgbroker.limit_key
+set paused_until = pgbroker.clock(), wake_at = case when wake_at is not null then pgbroker.clock() end
+where id = any (array(
+    select id
+    from pgbroker.limit_key
+    where limit_id = any (%(ids)s::bigint[]) and paused_until > pgbroker.clock()
+    order by id
+    for no key update
+))
+returning (select name from pgbroker.queue where queue.id = wake_queue_id);
+
+
+-- name: find_pausing_limits
+-- purpose: list the limits that have pause_on_retry_after
+-- returns: id
+select distinct limit_id from pgbroker.limit_job_type where pauses_on_retry_after;

@@ -39,6 +39,7 @@ class UsageRow(NamedTuple):
     running: int
     room: float
     parked: int
+    paused_seconds: float | None
 
 
 class JobKeyRow(NamedTuple):

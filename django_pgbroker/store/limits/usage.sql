@@ -23,9 +23,10 @@ union (select 'tenant:' || name from pgbroker.tenant limit %(most)s::int);
 
 
 -- name: find_limit_usage
--- purpose: read the busiest keys of each limit: those with the most parked jobs, then those with the most running jobs
+-- purpose: read the busiest keys of each limit: paused ones, then those with the most parked jobs, then the most running jobs
 -- params:  ids bigint[], shown int (keys for each limit), most_keys int, most_parked int
--- returns: limit_id, its keys, its parked jobs, whether those are all; key, tenant, running, room, parked
+-- returns: limit_id, its keys, its parked jobs, whether those are all; key, tenant, running, room, parked, the seconds
+--          until a pause ends
 -- index:   limit_key_limit, job_parked
 -- The more keys a limit has, the fewer parked jobs are counted on each to rank them. The shown keys are counted again.
 select
@@ -37,7 +38,8 @@ select
             select from pgbroker.job where state = {{ job.parked }} and parked_on = busiest.id
             order by claim_order limit %(most_parked)s::int + 1
         ) as parked
-    )
+    ),
+    date_part('epoch', usage.paused_until - pgbroker.clock())
 from unnest(%(ids)s::bigint[]) as wanted (id)
 cross join lateral (
     select count(*) as keys, least(greatest(500000 / (count(*) + 1), 10), %(most_parked)s::int + 1) as cap
@@ -52,7 +54,7 @@ cross join lateral (
             order by claim_order limit total.cap
         ) as parked
     ) as counted
-    order by parked desc, cardinality(job_ids) desc, used_at desc, id
+    order by (paused_until > pgbroker.clock()) is true desc, parked desc, cardinality(job_ids) desc, used_at desc, id
     limit %(shown)s::int
 ) as busiest
 cross join lateral (
