@@ -110,6 +110,6 @@ def test_gathering_a_chunk_reads_an_amount_proportional_to_its_size(environment,
             plan = run_and_explain(gateway, name, params)
             gateway.connection.execute(f"deallocate {name}", prepare=False)
             assert sum(plan.rows.values()) <= MAX_ROWS, (name, plan.rows, plan.indexes)
-        [(parked,)] = gateway.connection.execute("select count(*) from pgbroker.job where parked_reason = 7")
+        [(chunk,)] = gateway.connection.execute("select current_setting('pgbroker.chunk')::bigint[]")
 
-    assert parked > 0
+    assert len(chunk) > 1
