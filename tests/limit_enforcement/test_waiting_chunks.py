@@ -98,18 +98,18 @@ def test_a_job_does_not_wait_until_it_expires(embed, connect_chunks, at):
 
 
 @pytest.mark.parametrize("is_fair", [False, True])
-def test_an_overdue_backlog_of_several_tenants_has_few_partial_chunks(embed, connect_chunks, at, settings, is_fair):
+def test_an_overdue_backlog_of_several_tenants_forms_full_chunks(embed, connect_chunks, at, settings, is_fair):
     settings.PGBROKER = {"QUEUES": {"default": {"fair": is_fair}}}
     job, worker = embed(), connect_chunks()
-    for _ in range(20):
-        for tenant in "abc":
-            job.using(tenant=tenant).enqueue_many([{}] * 5)
+    tenants = "abcdefghijkl"  # More than a chunk has jobs.
+    for _ in range(10):
+        for tenant in tenants:
+            job.using(tenant=tenant).enqueue()
     at(100)
 
-    sizes = [len(claims) for claims in iter(lambda: take(worker), [])]
+    chunks = [[claim.tenant_name for claim in take(worker)] for _ in tenants]
 
-    assert sum(sizes) == 300
-    assert len(sizes) <= 30 + 3
+    assert sorted(chunks) == [[tenant] * 10 for tenant in tenants]
 
 
 @pytest.mark.parametrize("apart", ["tenant", "key"])

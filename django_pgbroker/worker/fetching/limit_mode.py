@@ -14,6 +14,9 @@ _ADMIT_SECONDS = 1.0
 _SCAN_GROWTH = 4
 _MAX_SCAN = 2_000
 
+#: A poller that gathers chunks scans the maximum this often. The next jobs may each belong to another chunk.
+_WIDE_SCAN_SECONDS = 1.0
+
 #: Multiples of the golden ratio are spread most evenly between 0 and 1.
 _PHASE_STEP = (math.sqrt(5) - 1) / 2
 
@@ -27,6 +30,7 @@ class LimitMode:
         self._admits_until = -math.inf
         self._token_at = math.inf
         self._parked = 0
+        self._wide_scan_at = -math.inf
         self._skipped_type_ids: frozenset[int] = frozenset()
         self._is_fair = is_fair
         self._turn = FairTurn(after_tenant=0, phase=random.random())  # noqa: S311 - no secret
@@ -49,8 +53,11 @@ class LimitMode:
         """Return whether a prefetched job would hold a limit's slot, or make another tenant's job wait."""
         return self._is_fair or self.admits(now)
 
-    def scan(self, batch: int) -> int:
+    def scan(self, batch: int, now: float, *, gathers_chunks: bool) -> int:
         """Return how many jobs to scan in order to claim ``batch``."""
+        if gathers_chunks and self.admits(now) and now >= self._wide_scan_at:
+            self._wide_scan_at = now + _WIDE_SCAN_SECONDS
+            return max(batch, _MAX_SCAN)
         return max(batch, min(self._parked * _SCAN_GROWTH, _MAX_SCAN))
 
     def take_skipped_types(self) -> frozenset[int]:

@@ -260,7 +260,7 @@ class QueuePoller:
             start=start,
             promote_lower_bound=bound,
             admits=admits,
-            scan=batch if skipped else self.limits.scan(batch),
+            scan=batch if skipped else self.limits.scan(batch, now, gathers_chunks=self.gathers_chunks),
             fair_turn=fair_turn,
             skipped_type_ids=skipped,
             needs_permit=is_backlog,
