@@ -16,7 +16,7 @@ def pause_limit_keys(gateway: Gateway, results: Iterable[AttemptResult]) -> None
 
 
 def end_pauses(gateway: CallerGateway, limit_ids: Iterable[int]) -> list[str | None]:
-    """End the pauses of these limits. Return an item for each key that was paused: the queue that should poll, if any."""
+    """End the pauses of these limits. For each key that was paused, return the queue that should poll, if any."""
     return [queue for (queue,) in gateway.fetch("end_pauses", {"ids": array_of_integers(limit_ids)})]
 
 
