@@ -440,6 +440,51 @@ def test_a_step_around_parallel_steps_keeps_all_of_them_from_running_after_the_r
     assert (run(saga), sorted(shop.done)) == (JobState.DEAD, ["apologize", "refund"])
 
 
+@pytest.mark.parametrize("other", ["is cancelled", "still runs"])
+def test_the_steps_beside_the_failed_one_do_not_run_after_the_refund(run, shop, other):
+    async def saga(ctx):
+        begun = asyncio.Event()
+
+        async def ship_more():
+            begun.set()
+            if ctx.attempt == 1:
+                await asyncio.Event().wait()
+            shop.do("ship more")
+
+        async def ship():
+            if ctx.attempt == 1:
+                await begun.wait()
+            await shop.astep(ctx, "ship")
+
+        try:
+            if other == "still runs":
+                await asyncio.gather(shipping := asyncio.create_task(ctx.arun_step("more", ship_more)), ship())
+            async with asyncio.TaskGroup() as tasks:
+                shipping = tasks.create_task(ctx.arun_step("more", ship_more))
+                tasks.create_task(ship())
+        except* ShippingError:
+            await asyncio.gather(shop.astep(ctx, "refund"), shop.astep(ctx, "apologize"), return_exceptions=True)
+            shipping.cancel()
+            raise
+
+    shop.failing.append("refund")
+    assert (run(saga), sorted(shop.done)) == (JobState.DEAD, ["apologize", "refund"])
+
+
+def test_a_fallback_leaves_a_step_in_the_background_to_be_retried(run, shop):
+    async def deliver(ctx):
+        notifying = asyncio.create_task(shop.astep(ctx, "notify"))
+        await asyncio.wait([notifying])
+        try:
+            await shop.astep(ctx, "ship")
+        except ShippingError:
+            await shop.astep(ctx, "fallback")
+        await notifying
+
+    shop.failing.append("notify")
+    assert (run(deliver), shop.done) == (JobState.COMPLETED, ["fallback", "notify"])
+
+
 def test_a_timeout_before_the_step_begins_is_a_failure(run, shop):
     async def saga(ctx):
         try:

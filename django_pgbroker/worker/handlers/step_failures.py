@@ -1,7 +1,7 @@
 """Decide when a step's failure has been handled: when code that has received its exception starts another step.
 
 That step may be a compensation, so later attempts must take the same path instead of running the failed step again.
-Parallel code that knows nothing of the exception goes on regardless.
+If the exception came out of parallel work, the rest of that work ends with it. Other parallel code goes on regardless.
 """
 
 import asyncio
@@ -17,6 +17,7 @@ from weakref import WeakValueDictionary, ref
 @dataclass(eq=False)
 class _Failure:
     error: BaseException
+    flow: "_Flow | None"
     #: The threads at the time, if sync code of the handler has received the error. It has started any others since.
     threads: list[threading.Thread] | None = None
 
@@ -25,13 +26,14 @@ class _Failure:
 _unsaved: WeakValueDictionary[int, _Failure] = WeakValueDictionary()
 
 
-@dataclass
+@dataclass(eq=False)
 class _Flow:
     """The handler or one of its tasks, and the failures that it has received. A plain thread has no flow."""
 
     #: The task's ``id()``, because a reference would be a cycle.
     task: int | None = None
     received: frozenset[ref[_Failure]] = frozenset()
+    creator: "_Flow | None" = None
 
     def receive(self, error: BaseException | None) -> "_Flow":
         """Add the failures among an exception, its causes and its members."""
@@ -46,7 +48,14 @@ class _Flow:
         return self
 
     def fork(self, task: int | None = None) -> "_Flow":
-        return _Flow(task, self.received)
+        return _Flow(task, self.received, self)
+
+    def is_beside(self, failure: _Failure) -> bool:
+        """Return whether this flow knows nothing of a failure that one of its creators has received from a task."""
+        flow: _Flow | None = self
+        while flow and ref(failure) not in flow.received:
+            flow = flow.creator
+        return flow not in (None, self, failure.flow)
 
 
 _flow: ContextVar[_Flow | None] = ContextVar("pgbroker_flow", default=None)
@@ -82,35 +91,52 @@ def create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any)
     if _flow.get() is None or options.get("context") is not None:
         return asyncio.Task(coroutine, loop=loop, **options)
     creator, context = start_flow(), copy_context()
-    context.run(_flow.set, creator.fork().receive(sys.exception()))
+    context.run(_flow.set, creator.receive(sys.exception()).fork())
     task = _Task(coroutine, loop=loop, **options | {"context": context})
     task.creator = creator
     return task
 
 
 class StepFailures:
-    """The steps that have raised in this attempt, and whose failures are not saved yet."""
+    """The steps of this attempt that haven't finished, and whose failures are not saved yet."""
 
     def __init__(self) -> None:
-        self._by_step: dict[str, _Failure] = {}
+        self._started: dict[str, _Flow | None] = {}
+        self._failed: dict[str, _Failure] = {}
+
+    def start(self, name: str) -> dict[str, BaseException]:
+        """Record a new step, and return the failures that it handles. Retrying a failed step handles none."""
+        handled = {} if self._failed.pop(name, None) else self.find_handled()
+        self._started[name] = _flow.get() and start_flow()
+        return handled
 
     def add(self, name: str, error: BaseException) -> None:
-        failure = self._by_step[name] = _unsaved.setdefault(id(error), _Failure(error))
-        if _flow.get():
-            start_flow().receive(error)
+        flow = _flow.get() and start_flow()
+        failure = self._failed[name] = _unsaved.setdefault(id(error), _Failure(error, flow))
+        if flow:
+            flow.receive(error)
             failure.threads = None if _find_task() else threading.enumerate()
 
     def remove(self, name: str) -> None:
-        self._by_step.pop(name, None)
+        self._started.pop(name, None)
+        self._failed.pop(name, None)
 
-    def find_handled(self, starting: str = "") -> dict[str, BaseException]:
-        """Return the failures that the caller handles by starting a step. Retrying a failed step handles none."""
-        if self._by_step.pop(starting, None) or not self._by_step:
+    def find_handled(self) -> dict[str, BaseException]:
+        """Return the exception to save for each step, if the caller now goes on."""
+        if not self._failed:
             return {}
-        flow, thread = _flow.get(), threading.current_thread()
-        received = (flow or _Flow()).fork().receive(sys.exception()).received
-        return {
-            name: each.error
-            for name, each in list(self._by_step.items())
+        flow, thread = _flow.get() and start_flow(), threading.current_thread()
+        received = (flow or _Flow()).receive(sys.exception()).received
+        handled = {
+            name: each
+            for name, each in list(self._failed.items())
             if ref(each) in received or (not flow and each.threads and thread not in each.threads)
         }
+        beside = {
+            name: each
+            for name, other in list(self._started.items())
+            if name not in handled
+            for each in handled.values()
+            if (other.is_beside(each) if other else flow and not each.flow)
+        }
+        return {name: each.error for name, each in (beside | handled).items()}

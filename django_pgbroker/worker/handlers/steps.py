@@ -236,6 +236,7 @@ class StepStore:
         except BaseException:
             self.forget(name)
             raise
+        self.failures.remove(name)
 
     def _can_store(self, saved: SavedValue) -> bool:
         connection = CallerGateway(self._database).connection
@@ -358,7 +359,7 @@ class Step:
 
     def _enter(self) -> dict[str, BaseException]:
         self.is_new = self._step_store.enter(self.name)
-        return self._step_store.failures.find_handled(self.name) if self.is_new else {}
+        return self._step_store.failures.start(self.name) if self.is_new else {}
 
     def _prepare(self, handled: Mapping[str, BaseException]) -> None:
         if self.is_new:
