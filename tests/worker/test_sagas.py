@@ -471,6 +471,24 @@ def test_the_steps_beside_the_failed_one_do_not_run_after_the_refund(run, shop, 
     assert (run(saga), sorted(shop.done)) == (JobState.DEAD, ["apologize", "refund"])
 
 
+def test_a_later_fallback_keeps_the_exception_of_an_earlier_one(run, shop):
+    async def deliver(ctx):
+        async def look_up():
+            raise KeyError
+
+        try:
+            await asyncio.gather(shop.astep(ctx, "ship"))
+        except ShippingError:
+            await shop.astep(ctx, "fallback")
+        try:
+            await asyncio.gather(ctx.arun_step("look up", look_up))
+        except KeyError:
+            await shop.astep(ctx, "guess")
+
+    shop.failing += ["fallback", "guess"]
+    assert (run(deliver), shop.done) == (JobState.COMPLETED, ["fallback", "guess"])
+
+
 def test_a_fallback_leaves_a_step_in_the_background_to_be_retried(run, shop):
     async def deliver(ctx):
         notifying = asyncio.create_task(shop.astep(ctx, "notify"))

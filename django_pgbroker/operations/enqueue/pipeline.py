@@ -137,6 +137,8 @@ def store_as_tenants(jobs: Sequence[NewJob], *, is_project_call: bool = False, p
             with gateway.without_savepoints(_REFUSALS) if is_unguarded else _NO_CONTEXT:
                 stored = store_jobs(gateway, jobs, plan)
         except SynchronousOnlyOperation as error:
+            if not jobs:
+                raise
             name = "aenqueue" if plan or jobs[0].item is None else "aenqueue_many"
             raise SynchronousOnlyOperation(f"{error} In async code, use 'await {name}(...)'.") from error
         except (DatabaseError, InterfaceError) as error:
@@ -144,7 +146,9 @@ def store_as_tenants(jobs: Sequence[NewJob], *, is_project_call: bool = False, p
                 raise
             subject = f"a job of type {jobs[0].spec.job_type!r}" if len(jobs) == 1 else f"{len(jobs):,} jobs"
             where = f" in database {using!r}" if settings.has_several_databases else ""
-            raise wrap_database_error(error, f"enqueue {subject}{where}") from error
+            raise wrap_database_error(
+                error, f"enqueue {subject}{where}" if jobs else f"store a run group{where}"
+            ) from error
         ids = stored.ids
         if stored.duplicates:
             new = [position for position in range(len(jobs)) if position not in stored.duplicates]

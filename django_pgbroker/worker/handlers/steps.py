@@ -168,6 +168,7 @@ class StepStore:
                 raise error
         except BaseException:
             self.forget(name)
+            self.failures.remove(name)
             raise
 
     def save_failures(self, handled: Mapping[str, BaseException]) -> None:
