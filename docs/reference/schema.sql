@@ -88,7 +88,15 @@ CREATE INDEX job_expiring ON pgbroker.job (expires_at, id) WHERE state <> 1 AND 
 CREATE INDEX job_fair ON pgbroker.job (queue_id, fair_tenant_id, claim_order, id) WHERE state = 0 AND fair_tenant_id IS NOT NULL;
 CREATE INDEX job_group ON pgbroker.job (run_group_id, id) WHERE run_group_id IS NOT NULL;
 CREATE INDEX job_parked ON pgbroker.job (parked_on, claim_order, id) WHERE state = 4;
-CREATE INDEX job_parked_fair ON pgbroker.job (parked_on, COALESCE(fair_tenant_id, 0::bigint), claim_order, id) WHERE state = 4 AND COALESCE(fair_tenant_id, 0::bigint) >= 0;
+CREATE INDEX job_parked_fair ON pgbroker.job (parked_on, (
+CASE
+    WHEN fair_tenant_id IS NULL THEN 0::bigint
+    ELSE fair_tenant_id
+END), claim_order, id) WHERE state = 4 AND
+CASE
+    WHEN fair_tenant_id IS NULL THEN 0::bigint
+    ELSE fair_tenant_id
+END >= 0;
 CREATE INDEX job_running ON pgbroker.job (id) WHERE state = 1;
 CREATE INDEX job_sequence ON pgbroker.job (sequence_id, id) WHERE sequence_id IS NOT NULL;
 CREATE INDEX job_sequence_commit ON pgbroker.job (sequence_id, transaction_id, id) WHERE sequence_id IS NOT NULL AND transaction_id IS NOT NULL;

@@ -5,6 +5,8 @@ from django.db import connection
 
 pytestmark = pytest.mark.django_db
 
+TURN_TENANT = "CASE WHEN (fair_tenant_id IS NULL) THEN (0)::bigint ELSE fair_tenant_id END"
+
 #: The columns and predicate of each index of ``job``, and its reason.
 INDEXES = {
     "job_pkey": ("(id)", "Acknowledgements, renewals and actions find jobs by ID. No other index has every job."),
@@ -17,8 +19,7 @@ INDEXES = {
     "job_blocked": ("(id) WHERE (state = 3)", "Blocked jobs are counted and repaired without reading the backlog."),
     "job_parked": ("(parked_on, claim_order, id) WHERE (state = 4)", "A key with room wakes its first parked jobs."),
     "job_parked_fair": (
-        "(parked_on, COALESCE(fair_tenant_id, (0)::bigint), claim_order, id) "
-        "WHERE ((state = 4) AND (COALESCE(fair_tenant_id, (0)::bigint) >= 0))",
+        f"(parked_on, ( {TURN_TENANT}), claim_order, id) WHERE ((state = 4) AND ( {TURN_TENANT} >= 0))",
         "The tenants of a fair queue take turns on a key.",
     ),
     "job_expiring": (
@@ -45,6 +46,6 @@ INDEXES = {
 def test_the_live_table_has_exactly_the_listed_indexes():
     with connection.cursor() as cursor:
         cursor.execute("select indexname, indexdef from pg_indexes where schemaname = 'pgbroker' and tablename = 'job'")
-        found = {name: definition.partition(" USING btree ")[2] for name, definition in cursor.fetchall()}
+        found = {name: " ".join(text.partition(" USING btree ")[2].split()) for name, text in cursor.fetchall()}
 
     assert found == {name: definition for name, (definition, _reason) in INDEXES.items()}

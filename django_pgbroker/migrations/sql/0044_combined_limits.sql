@@ -1,6 +1,7 @@
 -- Finds the tenants that wait for a key, and the first jobs of each. The jobs of queues that aren't fair are the tenant 0.
-create index job_parked_fair on pgbroker.job (parked_on, coalesce(fair_tenant_id, 0), claim_order, id)
-    where state = 4 and coalesce(fair_tenant_id, 0) >= 0;
+create index job_parked_fair on pgbroker.job (
+    parked_on, (case when fair_tenant_id is null then 0 else fair_tenant_id end), claim_order, id
+) where state = 4 and case when fair_tenant_id is null then 0 else fair_tenant_id end >= 0;
 
 alter table pgbroker.limit_job_type
     -- Whether each job of a chunk adds its cost. Otherwise the chunk counts as one job.

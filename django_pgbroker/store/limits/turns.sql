@@ -43,21 +43,21 @@ offset 0
 select needed.*, job.*
 from {{ needed_keys }}
 cross join lateral (
-    select coalesce(fair_tenant_id, 0) as tenant_id, claim_order, state from pgbroker.job where job.id = job_id offset 0
+    select {{ turn_tenant }} as tenant_id, claim_order, state from pgbroker.job where job.id = job_id offset 0
 ) as job
 
 
 -- fragment: next_parked_tenant
 -- The first tenant with an ID above $2 that has a job parked on the key_turns row $1, or null.
-(select coalesce(fair_tenant_id, 0) {{ parked_by_tenant($1, > $2) }} limit 1)
+(select {{ turn_tenant }} {{ parked_by_tenant($1, > $2) }} limit 1)
 
 
 -- fragment: parked_by_tenant
 -- The jobs that are parked on the key_turns row $1, by tenant. $2: a comparison for the tenant's ID
 -- ">= 0" is the predicate that keeps other statements off the index.
 from pgbroker.job
-where coalesce(fair_tenant_id, 0) >= 0 and coalesce(fair_tenant_id, 0) $2 and {{ is_parked_on($1.id, $1.parked_from) }}
-order by coalesce(fair_tenant_id, 0), claim_order, job.id
+where {{ turn_tenant }} >= 0 and {{ turn_tenant }} $2 and {{ is_parked_on($1.id, $1.parked_from) }}
+order by {{ turn_tenant }}, claim_order, job.id
 
 
 -- fragment: parked_in_turn
@@ -67,11 +67,11 @@ select
     id, claim_order, queue_id,
     {{ turn($1, tenant_id, case when place > 1 then (place - 1) * $1.assumed_cost / {{ tenant_weight(tenant_id) }} else 0 end) }} as turn
 from (
-    select *, coalesce(fair_tenant_id, 0) as tenant_id, row_number() over (partition by fair_tenant_id order by claim_order, id) as place
+    select *, {{ turn_tenant }} as tenant_id, row_number() over (partition by fair_tenant_id order by claim_order, id) as place
     from (
         select *
         from ({{ parked_jobs($1.id, $1.parked_from) }} limit $2) as oldest
-        where coalesce(fair_tenant_id, 0) = any ($1.waiting_tenants)
+        where {{ turn_tenant }} = any ($1.waiting_tenants)
         union
         select own.*
         from (
@@ -94,6 +94,11 @@ array[
     coalesce(($1.turns ->> ($2)::text)::float8, 0) + $3,
     $2 + case when $2 <= coalesce($1.last_tenant_id, 0) then 1e15::float8 else 0 end
 ]
+
+
+-- fragment: turn_tenant
+-- The tenant that a job takes turns for, as in the index job_parked_fair. Row-level security wouldn't let it use coalesce().
+case when fair_tenant_id is null then 0 else fair_tenant_id end
 
 
 -- name: check_turns
