@@ -13,7 +13,7 @@ from email.message import Message
 
 import pytest
 import requests
-from asgiref.sync import sync_to_async
+from asgiref.sync import async_to_sync, sync_to_async
 from django.db import connection, transaction
 
 import django_pgbroker as broker
@@ -469,6 +469,39 @@ def test_the_steps_beside_the_failed_one_do_not_run_after_the_refund(run, shop, 
 
     shop.failing.append("refund")
     assert (run(saga), sorted(shop.done)) == (JobState.DEAD, ["apologize", "refund"])
+
+
+@pytest.mark.parametrize("form", ["pool", "abandoned task"])
+def test_one_step_around_other_parallel_work_is_not_entered_after_the_refund(run_until_empty, shop, form):
+    def step(ctx, name):
+        try:
+            shop.step(ctx, name)
+        finally:
+            connection.close()
+
+    def in_pool(ctx):
+        with ThreadPoolExecutor(1) as pool:
+            for name in ("ship", "ship more"):
+                pool.submit(step, ctx, name).result()
+
+    async def abandon(ctx):
+        shipping = asyncio.create_task(shop.astep(ctx, "ship more"))
+        if ctx.attempt == 1:
+            shipping.cancel()
+            raise ShippingError(code=504)
+        await shipping
+
+    def saga(ctx):
+        try:
+            ctx.run_step("ship all", in_pool if form == "pool" else async_to_sync(abandon), ctx)
+        except ShippingError:
+            shop.step(ctx, "refund")
+            raise
+
+    shop.failing.append("refund")
+    handle = declare_order(saga).enqueue()
+    run_until_empty()
+    assert (handle.status(), shop.done) == (JobState.DEAD, ["refund"])
 
 
 def test_a_later_fallback_keeps_the_exception_of_an_earlier_one(run, shop):
