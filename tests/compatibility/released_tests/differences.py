@@ -150,6 +150,13 @@ DIFFERENCES = {
     "A group neither counted nor cancelled the earlier steps of a chain that releases.": [
         "worker/test_canvas.py::test_release_chain_in_group_adds_only_its_last_job_as_member",
     ],
+    "The list of run groups didn't count nested jobs, so the test doesn't know that this count is bounded.": [
+        "admin/test_paging.py::test_query_count_is_constant_and_counts_are_bounded[rungroup-]",
+        "admin/test_paging.py::test_query_count_is_constant_and_counts_are_bounded[rungroup-unsealed]",
+    ],
+    "The manual had no chunk_wait.": [
+        "test_job_options_docs.py::test_page_lists_job_type_options_in_order",
+    ],
     "A missing parent had another message than any other missing run group.": [
         "operations/test_run_groups.py::test_sealed_missing_or_foreign_parent_rejects_nested_group",
     ],
