@@ -38,11 +38,11 @@ class Position(NamedTuple):
 
     Args:
         step: The name of the open step, or an empty string.
-        stretch: Changes wherever a later attempt could resume: when the step is entered, and when a cursor is saved.
+        checkpoint: Changes wherever a later attempt could resume: when the step is entered, and when a cursor is saved.
     """
 
     step: str
-    stretch: object
+    checkpoint: object
 
 
 class ProgressReport(NamedTuple):

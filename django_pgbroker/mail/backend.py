@@ -176,7 +176,7 @@ def _has_own_arguments(alias: str | None, options: Mapping[str, Any]) -> bool:
 
 
 def _is_reporting_problem() -> bool:
-    """Django leaves no mark on an error report, so look for its sender among the callers."""
+    """Look among the callers, because Django has no mark or hook for an error report that needs no second setting."""
     return telemetry.report_correlation_id.get() is not None or any(
         (frame.f_globals.get("__name__"), frame.f_code.co_name) in _REPORTERS
         for frame, _ in walk_stack(inspect.currentframe())

@@ -31,7 +31,7 @@ _CANCELLED = Stop(StopKind.CANCELLED, "cancelled; nothing added")
 class _Call:
     """One call of ``add()``, as an ``on_commit()`` callback. If it is rolled back, the handler may repeat it."""
 
-    stretch: object
+    checkpoint: object
     is_committed: bool = False
 
     def __call__(self) -> None:
@@ -52,7 +52,7 @@ class Additions:
         self._claim, self._tenant, self._database = claim, tenant, database
         #: How often earlier attempts stored each step.
         self._earlier: dict[str, int] | None = None
-        #: The calls that have stored each step in this attempt, and those that have passed it in its last stretch.
+        #: The calls that have stored each step in this attempt, and those that have passed it since a checkpoint.
         self._calls: defaultdict[str, tuple[list[_Call], list[_Call]]] = defaultdict(lambda: ([], []))
 
     def add(self, values: Sequence[object], position: Position) -> None:
@@ -63,7 +63,7 @@ class Additions:
                 f"ctx.add() adds to the job's run group, but job {self._claim.id} isn't in one. Enqueue it as "
                 "group(job.s(...)), or as group(job.s(...)) | next_step if a step must wait for what it adds."
             )
-        gateway, call = open_caller_gateway(self._database), _Call(position.stretch)
+        gateway, call = open_caller_gateway(self._database), _Call(position.checkpoint)
         connection = gateway.connection
         with acting_for(self._tenant), wrapping_database_errors("add to the run group"), autocommit(connection):
             with nullcontext() if gateway.is_in_transaction else gateway.all_or_nothing(read_committed=True):
@@ -91,12 +91,12 @@ class Additions:
             planner.store()
 
     def _is_new(self, addition: str, earlier: int, call: _Call, connection: BaseDatabaseWrapper) -> bool:
-        """Count equal steps only within a stretch, so that the result is the same wherever an attempt resumes."""
+        """Count equal steps only between checkpoints, so that the result is the same wherever an attempt resumes."""
         stored, passed = self._calls[addition]
         for calls in (stored, passed):
             while calls and calls[-1] is not call and not calls[-1].counts(connection):
                 calls.pop()
-        if passed and passed[-1].stretch != call.stretch:
+        if passed and passed[-1].checkpoint != call.checkpoint:
             passed.clear()
         passed.append(call)
         if is_new := len(passed) > earlier + len(stored):

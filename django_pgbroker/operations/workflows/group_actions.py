@@ -81,10 +81,8 @@ def cancel_group(
     action = actions.CANCEL_GROUP
     run, group = _resolve_and_authorize(action, meant, actor, reason, source, using, tenant)
     with wrapping_errors(action):
-        report, changes = _cancel(run, group, in_background)
-        if not any(changes):
-            _audit_members(run, group, report, is_marked=bool(changes))
-    if changes and not _has_effect(report):
+        report, is_changed = _cancel(run, group, in_background)
+    if is_changed and not _has_effect(report):
         return ActionReport(action.name, changed=1)
     return _require_effect(report, f"Run group {group.name!r} is sealed and has no waiting or running members.")
 
@@ -182,16 +180,16 @@ def _resolve_and_authorize(  # noqa: PLR0917
     return ActionRun(action, requester, gateway), group
 
 
-def _cancel(
-    run: ActionRun, group: FoundGroup, in_background: bool | None
-) -> tuple[ActionReport, list[Mapping[str, Any]]]:
-    """Return the report on the members, and the changes to groups. A job does whatever is locked for too long."""
-    report, changes = ActionReport(run.action.name), []
+def _cancel(run: ActionRun, group: FoundGroup, in_background: bool | None) -> tuple[ActionReport, bool]:
+    """Return the report on the members, and whether a group changed. A job does whatever is locked for too long."""
+    report, is_changed, is_audited = ActionReport(run.action.name), False, False
 
     def record(after: Mapping[str, Any]) -> None:
+        nonlocal is_changed, is_audited
+        is_changed = True
         if after:
             _write_audit(run, group, after)
-        changes.append(after)
+            is_audited = True
 
     try:
         blocked = close_groups(run.gateway, group.id, run.actor, record)
@@ -206,7 +204,9 @@ def _cancel(
     if blocked and not report.background_job_id:
         job = _change(run, {}, group, in_background=True)
         report = replace(report, background_job_id=job.background_job_id, blocked_reason=job.blocked_reason)
-    return report, changes
+    if not is_audited:
+        _audit_members(run, group, report, is_changed=is_changed)
+    return report, is_changed
 
 
 def _refuse_stopping(run: ActionRun, group: FoundGroup) -> ActionReport:
@@ -226,9 +226,9 @@ def _write_audit(run: ActionRun, group: FoundGroup, after: Mapping[str, Any], co
     run.audit(_target(group), before, after, count=count, tenant=group.tenant)
 
 
-def _audit_members(run: ActionRun, group: FoundGroup, report: ActionReport, *, is_marked: bool = False) -> None:
+def _audit_members(run: ActionRun, group: FoundGroup, report: ActionReport, *, is_changed: bool = False) -> None:
     """Write the group's own audit entry. The batches before it are recorded as actions on jobs."""
-    if not (report.changed or report.background_job_id or is_marked):
+    if not (report.changed or report.background_job_id or is_changed):
         return
     after = {"background_job": report.background_job_id} if report.background_job_id else {"jobs": report.changed}
     _write_audit(run, group, after, max(report.changed, 1))

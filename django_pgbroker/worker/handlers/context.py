@@ -159,6 +159,8 @@ class JobContext:
         A step is skipped if this job has added one with the same job types and arguments in an earlier attempt, or
         before its last `save_cursor()`. Inside a `step()`, only what that step has added counts.
 
+        If you have caught a step's exception, this saves the failure, as starting another step does.
+
         Args:
             *steps: Signatures, chains, groups or chords, or a single iterable of them.
 
