@@ -8,6 +8,7 @@ import json
 import threading
 import urllib.error
 from concurrent.futures import ThreadPoolExecutor, wait
+from contextvars import copy_context
 from decimal import Decimal
 from email.message import Message
 
@@ -17,13 +18,13 @@ from asgiref.sync import async_to_sync, sync_to_async
 from django.db import connection, transaction
 
 import django_pgbroker as broker
-from django_pgbroker import Cancel, Constant, Discard, JobState, job
+from django_pgbroker import Cancel, Constant, Discard, JobState, Snooze, job
 from django_pgbroker.domain.errors import ResultNotStored
 from django_pgbroker.domain.failures.stand_ins import make_stand_in
 from django_pgbroker.inline.memory import forget_all
 from django_pgbroker.models import JobStep
 from django_pgbroker.registry import registry
-from django_pgbroker.testing import FakeJobContext, run_jobs
+from django_pgbroker.testing import FakeJobContext, freeze_clock, run_jobs
 from tests.admin.pages import detail_url
 from tests.domain.errors import OpaqueError
 from tests.messages import mentions
@@ -504,6 +505,65 @@ def test_one_step_around_other_parallel_work_is_not_entered_after_the_refund(run
     assert (handle.status(), shop.done) == (JobState.DEAD, ["refund"])
 
 
+def test_no_step_starts_inside_one_that_has_failed(run, shop):
+    async def saga(ctx):
+        refunded = asyncio.Event()
+
+        async def ship_more():
+            await refunded.wait()
+            await shop.astep(ctx, "ship more")
+
+        async def ship_all():
+            tasks.append(asyncio.create_task(ship_more()))
+            await asyncio.gather(shop.astep(ctx, "ship"), *tasks)
+
+        tasks = []
+        try:
+            await ctx.arun_step("ship all", ship_all)
+        except ShippingError:
+            await shop.astep(ctx, "refund")
+            refunded.set()
+            await asyncio.wait(tasks)
+
+    assert (run(saga), shop.done) == (JobState.COMPLETED, ["refund"])
+
+
+def test_a_handled_snooze_ends_the_job_instead_of_repeating_forever(shop):
+    def poll():
+        if shop.failing and shop.failing.pop():
+            raise Snooze(0)
+
+    def deliver(ctx):
+        try:
+            ctx.run_step("poll", poll)
+        finally:
+            shop.step(ctx, "log")
+
+    handle = declare_order(deliver).enqueue()
+    with freeze_clock() as clock:
+        for _ in range(2):
+            clock.advance(seconds=2)
+            run_quietly()
+    assert (handle.status(), shop.done) == (JobState.DEAD, ["log"])
+
+
+def test_a_failure_is_retried_in_a_pool_that_copies_the_context(run_until_empty, shop):
+    def deliver(ctx):
+        def step(name):
+            try:
+                shop.step(ctx, name)
+            finally:
+                connection.close()
+
+        with ThreadPoolExecutor(1) as pool:
+            futures = [pool.submit(copy_context().run, step, name) for name in ("ship", "notify")]
+        futures[0].result()
+
+    handle = declare_order(deliver).enqueue()
+    run_until_empty()
+    assert (handle.status(), shop.done) == (JobState.COMPLETED, ["notify", "ship"])
+
+
 def test_a_later_fallback_keeps_the_exception_of_an_earlier_one(run, shop):
     async def deliver(ctx):
         async def look_up():
@@ -671,6 +731,9 @@ def test_a_later_attempt_gets_the_same_exception():
         _ = error.response.status_code
     assert OpaqueError in Exception.__subclasses__()  # Another package's class, whose name can't be read.
     assert replay(type("Unexported", (Exception,), {})("text")).args == ("text",)
+    effect, cause = ValueError(), KeyError("street")
+    effect.__cause__, cause.__cause__ = cause, effect
+    assert repr(replay(effect).__cause__) == repr(cause)
     assert replay(FileNotFoundError(2, "gone")).errno == 2
     assert replay(KeyError("a\x00b", object())).args[0].startswith("a")
 

@@ -5,12 +5,14 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
 
+from django_pgbroker.domain.directives import Discard, Snooze
 from django_pgbroker.domain.errors import ResultNotStored
 from django_pgbroker.domain.failures.classification import find_loaded, list_classes, name_class
 from django_pgbroker.domain.missing_values import MissingValue
 from django_pgbroker.domain.text import bounded_repr
 
 _MAX_GROUPED = 20
+_MAX_CAUSES = 3
 _OS_ERROR_FIELDS = ("errno", "strerror")
 
 
@@ -37,10 +39,14 @@ def _list_numbers(value: object) -> dict[str, Any]:
     return {name: +each for name, each in fields.items() if isinstance(each, int) and not name.startswith("_")}
 
 
-def save_error(error: BaseException, keep: Callable[[Mapping[str, Any]], dict[str, Any]]) -> dict[str, Any]:
-    """Return an exception's classes, arguments and attributes. ``keep`` selects the named values that can be saved."""
+def save_error(
+    error: BaseException, keep: Callable[[Mapping[str, Any]], dict[str, Any]], causes: int = _MAX_CAUSES
+) -> dict[str, Any]:
+    """Return an exception's classes, arguments, attributes and causes. ``keep`` selects the values to save."""
     if isinstance(error, CancelledError):
         error = TimeoutError()  # What asyncio.timeout() made of it. A later attempt has nothing to cancel.
+    elif isinstance(error, Snooze):  # Repeated without the step, it would keep the job waiting forever.
+        error = Discard("The step raised Snooze, but it can't run again, because the handler went on to another step.")
     attributes = {name: value for name, value in vars(error).items() if not name.startswith("__")}
     if isinstance(error, OSError):
         attributes |= {name: value for name in _OS_ERROR_FIELDS if (value := getattr(error, name)) is not None}
@@ -53,7 +59,9 @@ def save_error(error: BaseException, keep: Callable[[Mapping[str, Any]], dict[st
     args = error.args
     if isinstance(error, BaseExceptionGroup):
         args = (error.message,)
-        saved["errors"] = [save_error(each, keep) for each in error.exceptions[:_MAX_GROUPED]]
+        saved["errors"] = [save_error(each, keep, causes) for each in error.exceptions[:_MAX_GROUPED]]
+    if causes and error.__cause__ is not None:
+        saved["cause"] = save_error(error.__cause__, keep, causes - 1)
     saved["args"] = [(keep({"": each}) or keep({"": bounded_repr(type(each))})).get("") for each in args]
     return saved
 
@@ -73,6 +81,8 @@ def restore_error(saved: Mapping[str, Any]) -> BaseException:
             error = kind.__new__(kind, *args)
             error.args = tuple(args)
             break
+    if "cause" in saved:
+        object.__setattr__(error, "__cause__", restore_error(saved["cause"]))
     for name, numbers in saved["missing"].items():
         vars(error)[name] = _PartialObject(name, numbers)
     for name, value in saved["attributes"].items():

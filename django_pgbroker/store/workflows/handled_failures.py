@@ -7,7 +7,7 @@ from typing import NamedTuple
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import CallerGateway
 
-_NEXT_STEP = "to continue anyway, redrive it with force (--force)"
+_NEXT_STEP = "to continue anyway, redrive it with force (pgbroker_redrive --force)"
 
 
 class HandledFailures(NamedTuple):

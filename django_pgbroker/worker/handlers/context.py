@@ -258,8 +258,8 @@ class JobContext:
     def step(self, name: str) -> Step:
         """Return a context manager for a step whose result is saved across retries and restarts.
 
-        A step that raises runs again in the next attempt, unless the handler catches that and starts another step, such
-        as a refund or a fallback. Later attempts then get the same exception without running the step.
+        A step that raises runs again in the next attempt, unless the handler goes on to another step, such as a
+        refund, a fallback or a step in `finally`. Later attempts then get the same exception without running the step.
 
         Inside `transaction.atomic()`, the step is saved only if the transaction commits. In an async handler, use
         `async with`.

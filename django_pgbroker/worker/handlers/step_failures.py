@@ -34,6 +34,8 @@ class _Flow:
     task: int | None = None
     received: frozenset[ref[_Failure]] = frozenset()
     creator: "_Flow | None" = None
+    #: For sync code, its thread. Another thread with a copy of its context runs in parallel.
+    thread: int | None = None
 
     def receive(self, error: BaseException | None) -> "_Flow":
         """Add the failures among an exception, its causes and its members."""
@@ -47,8 +49,8 @@ class _Flow:
             self.received = frozenset(each for each in (*self.received, *new) if each())
         return self
 
-    def fork(self, task: int | None = None) -> "_Flow":
-        return _Flow(task, self.received, self)
+    def fork(self, task: int | None = None, thread: int | None = None) -> "_Flow":
+        return _Flow(task, self.received, self, thread)
 
     def is_beside(self, failure: _Failure) -> bool:
         """Return whether this flow knows nothing of a failure that one of its creators has received from a task."""
@@ -64,8 +66,9 @@ _flow: ContextVar[_Flow | None] = ContextVar("pgbroker_flow", default=None)
 def start_flow() -> _Flow:
     """Return the flow of the calling handler or task. Create it if there is none."""
     flow, task = _flow.get(), _find_task()
-    if flow is None or task not in (None, flow.task):
-        _flow.set(flow := flow.fork(task) if flow else _Flow(task))
+    thread = None if task else threading.get_ident()
+    if flow is None or (task != flow.task if task else flow.thread not in (None, thread)):
+        _flow.set(flow := (flow or _Flow()).fork(task, thread))
     return flow
 
 

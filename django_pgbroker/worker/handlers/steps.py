@@ -6,6 +6,7 @@ from asyncio import CancelledError
 from collections.abc import Mapping
 from contextlib import nullcontext, suppress
 from contextvars import ContextVar
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -52,8 +53,18 @@ _LOST = Stop(StopKind.LOST, "lease lost; step or cursor not saved")
 #: The types of a value that could not be stored. The reason is stored in its place.
 _NOT_STORED = '{"is_missing": true}'
 
-#: The store, name and object of the innermost open step. An inline job can run inside a step of another job.
-_open_step = ContextVar[tuple[object, str, object]]("pgbroker_open_step", default=(None, "", None))
+
+@dataclass(eq=False)
+class _OpenStep:
+    """A step that the handler has entered. An inline job can run inside a step of another job."""
+
+    store: "StepStore"
+    name: str
+    outer: "_OpenStep | None"
+    has_failed: bool = False
+
+
+_open_step: ContextVar[_OpenStep | None] = ContextVar("pgbroker_open_step", default=None)
 
 
 class StepStore:
@@ -128,8 +139,8 @@ class StepStore:
 
     @property
     def position(self) -> Position:
-        store, name, step = _open_step.get()
-        return Position(name if store is self else "", (step, self._cursors_saved))
+        step = _open_step.get()
+        return Position(step.name if step and step.store is self else "", (step, self._cursors_saved))
 
     def _is_in_transaction(self) -> bool:
         gateway = CallerGateway(self._database)
@@ -297,7 +308,7 @@ class Step:
         self.name = name
         self.is_new = True
         self._result: Any = None
-        self._outer = _open_step.get()
+        self._open = _OpenStep(step_store, name, _open_step.get())
 
     @property
     def result(self) -> Any:
@@ -324,15 +335,16 @@ class Step:
                 f"{error} In an async handler, use `async with ctx.step({self.name!r})`."
             ) from error
         self._prepare(self._enter())
-        _open_step.set((self._step_store, self.name, self))
+        _open_step.set(self._open)
         return self
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
-        _open_step.set(self._outer)
+        _open_step.set(self._open.outer)
         if error is None:
             if self.is_new:
                 self._step_store.store(self.name, self._result)
         elif self.is_new:
+            self._open.has_failed = True
             self._step_store.fail(self.name, error)
         else:
             self._step_store.forget(self.name)
@@ -348,17 +360,22 @@ class Step:
         except CancelledError as error:  # A timeout around the step can expire before it begins.
             self._step_store.fail(self.name, error)
             raise
-        _open_step.set((self._step_store, self.name, self))
+        _open_step.set(self._open)
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        _open_step.set(self._outer)
+        _open_step.set(self._open.outer)
         if error is None and self.is_new:
             await sync_to_async(self.__exit__)(kind, error, traceback)
         else:
             self.__exit__(kind, error, traceback)
 
     def _enter(self) -> dict[str, BaseException]:
+        outer = self._open.outer
+        while outer and outer.store is self._step_store:
+            if outer.has_failed:  # gather() leaves the other tasks running, perhaps beside a refund.
+                raise CancelledError(f"Step {self.name!r} is part of step {outer.name!r}, which has failed.")
+            outer = outer.outer
         self.is_new = self._step_store.enter(self.name)
         return self._step_store.failures.start(self.name) if self.is_new else {}
 
