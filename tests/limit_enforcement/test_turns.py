@@ -171,3 +171,37 @@ def test_every_tenant_gets_turns_around_the_number_that_a_key_remembers(declare,
     take(number, *workers)  # The first jobs start before the others are parked.
 
     assert len(set(tenants(take(2 * number, *workers)))) == number + 1
+
+
+@pytest.mark.parametrize(("number", "weight"), [(3, 10), (3, 35), (7, 5), (40, 10)])
+def test_woken_jobs_are_not_parked_again(declare, connect, settings, number, weight):
+    settings.PGBROKER = {"QUEUES": QUEUES, "TENANTS": {"t0": {"weight": weight}}}
+    job = declare(concurrency=4)(call)
+    worker = connect()
+    fill(job, "first", 4)
+    running, rounds = worker.poll(), []
+    for each in range(number):
+        fill(job, f"t{each}", 80 // number)
+    assert worker.claim() == []
+
+    for finished in [4, 4, 3, 4, 1, 4, 2, 3]:
+        worker.finish(*running[:finished])
+        claims = worker.poll()
+        rounds.append((finished - len(claims), worker.status.parked))
+        running = running[finished:] + claims
+
+    assert rounds == [(0, 0)] * 8
+
+
+def test_turns_decide_when_more_jobs_were_woken_than_fit(declare, connect, take):
+    """The other worker's job frees the key while the woken jobs are still pending."""
+    job = declare(concurrency=3)(call)
+    workers = [connect(), connect("plain")]
+    fill(job, "ordinary", 20, "plain")
+    for each in range(7):
+        fill(job, f"t{each}", 20)
+    take(8, *workers)
+
+    started = Counter(tenants(take(64, *workers)))
+
+    assert [started[f"t{each}"] for each in range(7)] == pytest.approx([8] * 7, abs=1)

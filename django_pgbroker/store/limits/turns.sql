@@ -9,6 +9,13 @@
 -- no more are read. More tenants than that take turns job by job.
 
 
+-- fragment: contested_keys
+-- The key_turns rows of the held keys that jobs are parked on, with the number of jobs that each has room for.
+select shared.*, room.fitting_jobs
+from (select * from ({{ key_turns({{ passed('pgbroker.held_keys', bigint[]) }}) }}) as shared where waiting_tenants <> '{}' offset 0) as shared
+cross join lateral (select {{ jobs_with_room }} as fitting_jobs from ({{ key_usage(array[shared.id], true) }}) as usage offset 0) as room
+
+
 -- fragment: key_turns
 -- The turns on the keys in the bigint[] $1 that tenants can share. waiting_tenants has the next tenants of the ring with jobs
 -- parked on the key, in order.
@@ -60,39 +67,34 @@ where {{ turn_tenant }} >= 0 and {{ turn_tenant }} $2 and {{ is_parked_on($1.id,
 order by {{ turn_tenant }}, claim_order, job.id
 
 
--- fragment: parked_in_turn
--- At least the first $2 jobs that are parked on the key_turns row $1, in order.
--- Only admission reads a job's real cost.
-select
-    id, claim_order, queue_id,
-    {{ turn($1, tenant_id, case when place > 1 then (place - 1) * $1.assumed_cost / {{ tenant_weight(tenant_id) }} else 0 end) }} as turn
+-- fragment: parked_next
+-- Each waiting tenant's share of $2 jobs that are parked on the key_turns row $1, rounded up, and the oldest $2.
+select *, {{ turn_tenant }} as tenant_id
 from (
-    select *, {{ turn_tenant }} as tenant_id, row_number() over (partition by fair_tenant_id order by claim_order, id) as place
+    select *
+    from ({{ parked_jobs($1.id, $1.parked_from) }} limit $2) as oldest
+    where {{ turn_tenant }} = any ($1.waiting_tenants)
+    union
+    select own.*
     from (
-        select *
-        from ({{ parked_jobs($1.id, $1.parked_from) }} limit $2) as oldest
-        where {{ turn_tenant }} = any ($1.waiting_tenants)
-        union
-        select own.*
-        from (
-            select tenant_id, ceil(($2) * weight / sum(weight) over ())::bigint as jobs
-            from (select tenant_id, {{ tenant_weight(tenant_id) }} as weight from unnest($1.waiting_tenants) as tenant_id offset 0) as weighted
-        ) as share
-        cross join lateral (
-            select id, claim_order, queue_id, fair_tenant_id
-            {{ parked_by_tenant($1, between share.tenant_id and share.tenant_id) }}
-            limit share.jobs
-        ) as own
-    ) as found
-) as numbered
-order by turn, claim_order, id
+        select tenant_id, ceil(($2) * weight / sum(weight) over ())::bigint as jobs
+        from (select tenant_id, {{ tenant_weight(tenant_id) }} as weight from unnest($1.waiting_tenants) as tenant_id offset 0) as weighted
+    ) as share
+    cross join lateral (
+        select id, claim_order, queue_id, fair_tenant_id
+        {{ parked_by_tenant($1, between share.tenant_id and share.tenant_id) }}
+        limit share.jobs
+    ) as own
+) as found
 
 
 -- fragment: turn
--- An array that orders the tenants on the key_turns row $1. $2: a tenant's ID, $3: what it is about to use
+-- An array that orders jobs on the key_turns row $1, by their tenant_id and their place among that tenant's jobs.
+-- Only admission reads a job's real cost.
 array[
-    coalesce(($1.turns ->> ($2)::text)::float8, 0) + $3,
-    $2 + case when $2 <= coalesce($1.last_tenant_id, 0) then 1e15::float8 else 0 end
+    coalesce(($1.turns ->> tenant_id::text)::float8, 0)
+        + case when place > 1 then (place - 1) * $1.assumed_cost / {{ tenant_weight(tenant_id) }} else 0 end,
+    tenant_id + case when tenant_id <= coalesce($1.last_tenant_id, 0) then 1e15::float8 else 0 end
 ]
 
 
@@ -104,20 +106,33 @@ case when fair_tenant_id is null then 0 else fair_tenant_id end
 -- name: check_turns
 -- purpose: pass on to admit_jobs which of the handed-over jobs must leave a key to a parked job
 -- index:   limit_key_pkey, job_pkey, job_parked, job_parked_fair
+-- The handed-over jobs stand in one line with the parked ones, so woken jobs have the places that they were woken for.
+-- Admission goes by the claim's order, so the jobs that the room doesn't reach are out of turn too.
 with contested as materialized (
-    select shared.*, first.turn as first_turn, first.claim_order as first_order, first.id as first_id
-    from ({{ key_turns({{ passed('pgbroker.held_keys', bigint[]) }}) }}) as shared
-    cross join lateral ({{ parked_in_turn(shared, 1) }} limit 1) as first
-    where waiting_tenants <> '{}'
+    {{ contested_keys }}
+),
+line as (
+    select *, row_number() over (partition by id, tenant_id order by claim_order, job_id) as place
+    from (
+        select contested.*, tenant_id, claim_order, job_id, position
+        from (select * from ({{ needed_turns }}) as found where exists (select from contested)) as needed
+        -- A full join can't become a nested loop, whatever the estimates.
+        full join contested on contested.id = key_id
+        where coalesce(position, 0) > 0
+        union all
+        select contested.*, tenant_id, claim_order, parked.id, null
+        from contested
+        cross join lateral ({{ parked_next(contested, 1) }}) as parked
+    ) as jobs
 )
 select set_config('pgbroker.out_of_turn', array(
-    select case when first_id is not null then
-        ({{ turn(contested, tenant_id, 0) }}, claim_order, job_id) > (first_turn, first_order, first_id)
-    end
-    from (select * from ({{ needed_turns }}) as found where exists (select from contested)) as needed
-    -- A full join can't become a nested loop, whatever the estimates.
-    full join contested on contested.id = key_id
-    where coalesce(position, 0) > 0
+    select case when id is not null then is_behind end
+    from (
+        select id, position, bool_or(position is null) over ahead or row_number() over ahead > greatest(fitting_jobs, 1) as is_behind
+        from line
+        window ahead as (partition by id order by {{ turn(line) }}, claim_order, job_id)
+    ) as ordered
+    where position is not null
     order by position
 )::text, true) is null;
 
@@ -177,9 +192,12 @@ where limit_key.ctid = row_version;
 -- purpose: pass on to wake_parked_jobs the IDs and queues of the next jobs of each held key that tenants wait for
 -- index:   limit_key_pkey, job_parked, job_parked_fair
 select set_config('pgbroker.lines', coalesce(jsonb_object_agg(shared.id, line.jobs), '{}')::text, true) is null
-from ({{ key_turns({{ passed('pgbroker.held_keys', bigint[]) }}) }}) as shared
-cross join lateral (select {{ jobs_with_room }} + 1 as jobs from ({{ key_usage(array[shared.id], true) }}) as usage offset 0) as wanted
+from ({{ contested_keys }}) as shared
 cross join lateral (
-    select jsonb_agg(jsonb_build_array(id, queue_id)) as jobs from ({{ parked_in_turn(shared, wanted.jobs) }}) as parked
+    select jsonb_agg(jsonb_build_array(id, queue_id) order by {{ turn(shared) }}, claim_order, id) as jobs
+    from (
+        select *, row_number() over (partition by tenant_id order by claim_order, id) as place
+        from ({{ parked_next(shared, shared.fitting_jobs + 1) }}) as parked
+    ) as numbered
 ) as line
-where waiting_tenants <> '{}' and line.jobs is not null;
+where line.jobs is not null;
