@@ -74,13 +74,16 @@ test-oldest: oldest-environment ## Run the core tests on the oldest supported Py
 	@$(OLDEST_PYTEST) -m "(not slow or oldest) and not drill" $(OLDEST_IN_CI) $(PYTEST_ARGS)
 
 drill: ## Run all drills, or one part with `make drill-PART` (for longer random runs: DRILL_SECONDS=3600)
-	@$(MAKE) --no-print-directory --keep-going $(DRILLS:%=drill-%) drill-other drill-oldest drill-released
+	@$(MAKE) --no-print-directory --keep-going $(DRILLS:%=drill-%) drill-other drill-variants drill-oldest drill-released
 
 # Each of these drills can keep several cores busy.
 $(DRILLS:%=drill-%) drill-other: drill-%: compile-tests
 	@$(PYTEST) --maxprocesses=4 -m drill -o faulthandler_timeout=0 $(DRILL_$*) $(PYTEST_ARGS)
 
 drill-extended: test-all
+
+drill-variants: compile-tests
+	@$(PYTEST) --variants $(PYTEST_ARGS)
 
 drill-setups: compile-tests
 	@$(PYTEST) -m "" tests/project_setups $(PYTEST_ARGS)

@@ -11,6 +11,7 @@ from django.conf import settings
 pytest_plugins = [
     "tests.fixtures.parallel",
     "tests.fixtures.levels",
+    "tests.fixtures.python_path",
     "tests.fixtures.server",
     "tests.fixtures.database",
     "tests.fixtures.deliveries",

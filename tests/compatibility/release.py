@@ -13,6 +13,7 @@ from tempfile import NamedTemporaryFile, TemporaryDirectory
 
 import pytest
 
+from tests.fixtures.python_path import python_path
 from tests.fixtures.worker_logs import starts_worker, watch
 
 ROOT = Path(__file__).parents[2]
@@ -114,7 +115,7 @@ class Shop:
         """Start ``python -m <command>``."""
         environment = {
             **os.environ,
-            "PYTHONPATH": f"{self.package}{os.pathsep}{Path(__file__).parent}",
+            "PYTHONPATH": python_path(self.package, Path(__file__).parent),
             **self.environment,
         }
         process = Process([sys.executable, "-u", "-m", *command.split()], self.folder, environment)

@@ -13,6 +13,7 @@ from django.db import connection
 from django_pgbroker.domain.typed.annotations import KnownClasses
 from django_pgbroker.domain.typed.serialization import decode, encode_result
 from tests.compatibility.release import RELEASES, ROOT, find_release
+from tests.fixtures.python_path import python_path
 from tests.typed_arguments.random_values import Form, Known, describe, make_value
 
 pytestmark = pytest.mark.django_db
@@ -43,7 +44,7 @@ print(json.dumps([answer(each) for each in json.load(sys.stdin)]))
 
 def ask(release, questions):
     folder = find_release(RELEASES[release])
-    environment = {**os.environ, "PYTHONPATH": f"{folder}{os.pathsep}{ROOT}"}
+    environment = {**os.environ, "PYTHONPATH": python_path(folder, ROOT)}
     command = [sys.executable, "-c", SCRIPT]
     return json.loads(
         subprocess.check_output(command, input=json.dumps(questions).encode(), cwd=folder, env=environment)

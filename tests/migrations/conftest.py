@@ -16,6 +16,7 @@ from django.core.management import call_command
 from django.db import connections
 from psycopg import sql
 
+from tests.fixtures.python_path import python_path
 from tests.fixtures.worker_logs import WatchedProcess
 
 ROOT = Path(__file__).parents[2]
@@ -134,7 +135,7 @@ class Project:
         """Start Python with the project's settings."""
         environment = {
             **os.environ,
-            "PYTHONPATH": f"{self.folder}{os.pathsep}{ROOT}",
+            "PYTHONPATH": python_path(self.folder, ROOT),
             "DJANGO_SETTINGS_MODULE": "project_settings",
         }
         return WatchedProcess(

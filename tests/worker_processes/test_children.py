@@ -9,6 +9,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Execution, Job, Worker
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.store.unknown_types import find_unknown_types
+from tests.fixtures.python_path import python_path
 from tests.maintenance.waiting import wait_until
 from tests.worker_processes.processes import ManageProcess, database_of_this_run
 
@@ -81,7 +82,7 @@ class Site:
             )
         environment = {
             "DJANGO_SETTINGS_MODULE": "site_settings",
-            "PYTHONPATH": str(self.folder),
+            "PYTHONPATH": python_path(self.folder),
             "PYTHONUNBUFFERED": "",
         }
         arguments = ("pgbroker_worker", "--child-processes", "1", "--no-maintenance", *arguments)

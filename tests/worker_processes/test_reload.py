@@ -8,6 +8,7 @@ import pytest
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Worker
+from tests.fixtures.python_path import python_path
 from tests.maintenance.waiting import wait_until
 from tests.worker.handlers import declare
 from tests.worker_processes import jobs
@@ -63,7 +64,7 @@ class Project:
     def start(self, *arguments):
         more = {
             "DJANGO_SETTINGS_MODULE": "reload_settings",
-            "PYTHONPATH": os.pathsep.join([str(self.folder), str(PROJECT)]),
+            "PYTHONPATH": python_path(self.folder, PROJECT),
             "PYTHONDONTWRITEBYTECODE": "1",
         }
         command = ("pgbroker_worker", "--concurrency", "2", "--reload", *arguments)
