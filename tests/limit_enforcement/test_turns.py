@@ -4,6 +4,7 @@ from collections import Counter
 from itertools import count
 
 import pytest
+from psycopg.types.json import Jsonb
 
 from django_pgbroker import Concurrency, RateLimit, pause_queue
 from tests.limit_enforcement.claimers import arguments_of, ids
@@ -205,3 +206,52 @@ def test_turns_decide_when_more_jobs_were_woken_than_fit(declare, connect, take)
     started = Counter(tenants(take(64, *workers)))
 
     assert [started[f"t{each}"] for each in range(7)] == pytest.approx([8] * 7, abs=1)
+
+
+@pytest.mark.parametrize(
+    "limits",
+    [
+        {"concurrency": [Concurrency(1, name="a"), Concurrency(1, name="b")]},
+        {"concurrency": 1, "rate_limit": BUDGET},
+    ],
+)
+def test_two_limits_with_opposite_turns_start_a_job_at_once(declare, connect, rows, at, limits):
+    job = declare(**limits)(call)
+    worker = connect()
+    for tenant in ("one", "two"):
+        fill(job, tenant, 150, tokens=10)
+    worker.claim()
+    # Each key has half of each tenant's jobs, and another tenant is ahead on it.
+    execute = rows.gateway.connection.execute
+    keys = execute("select id from pgbroker.limit_key").fetchall()
+    owners = execute("select distinct tenant_id from pgbroker.job").fetchall()
+    for half, ((key,), (ahead,)) in enumerate(zip(keys, owners, strict=True)):
+        execute("update pgbroker.job set parked_on = %s where parked_on is not null and mod(id, 2) = %s", [key, half])
+        execute(
+            "update pgbroker.limit_key set parked_from = '-infinity', turns = %s where id = %s",
+            [Jsonb({ahead: 5}), key],
+        )
+    at(1)
+    worker.finish()
+
+    assert any(worker.poll() for _ in range(30))
+
+
+@pytest.mark.parametrize("name", ["a", "b"])
+def test_a_backlog_under_two_limits_does_not_starve_the_jobs_under_either(declare, connect, name):
+    limits = {each: Concurrency(1, name=each) for each in "ab"}
+    both = declare("tests.both", concurrency=list(limits.values()))(call)
+    one = declare("tests.one", concurrency=limits[name])(call)
+    busy, quiet = connect(), connect("other")
+    fill(both, "large", 100)
+    busy.claim()
+    running = busy.held
+    fill(one, "small", 2, "other")
+
+    for _ in range(40):
+        if quiet.poll():
+            return
+        if running:
+            busy.finish(*running)
+        running = busy.poll()
+    pytest.fail("No job of the small tenant has started.")

@@ -10,10 +10,14 @@
 
 
 -- fragment: contested_keys
--- The key_turns rows of the held keys that jobs are parked on, with the number of jobs that each has room for.
-select shared.*, room.fitting_jobs
+-- The key_turns rows of the held keys that jobs are parked on, with their kind and the number of jobs that fit.
+select shared.*, room.*
 from (select * from ({{ key_turns({{ passed('pgbroker.held_keys', bigint[]) }}) }}) as shared where waiting_tenants <> '{}' offset 0) as shared
-cross join lateral (select {{ jobs_with_room }} as fitting_jobs from ({{ key_usage(array[shared.id], true) }}) as usage offset 0) as room
+cross join lateral (
+    select kind = {{ limit.rate }} as is_rate, {{ jobs_with_room }} as fitting_jobs
+    from ({{ key_usage(array[shared.id], true) }}) as usage
+    offset 0
+) as room
 
 
 -- fragment: key_turns
@@ -107,12 +111,16 @@ case when fair_tenant_id is null then 0 else fair_tenant_id end
 -- purpose: pass on to admit_jobs which of the handed-over jobs must leave a key to a parked job
 -- index:   limit_key_pkey, job_pkey, job_parked, job_parked_fair
 -- The handed-over jobs stand in one line with the parked ones, so woken jobs have the places that they were woken for.
--- Admission goes by the claim's order, so the jobs that the room doesn't reach are out of turn too.
+-- Admission goes by the claim's order, so the jobs that the slots don't reach are out of turn too. Under a rate limit,
+-- places and room are guesses that would hold back the wrong jobs, so only the tenants are compared.
+-- Two keys can order the tenants differently, and would turn away each other's first job. So one key decides for each job:
+-- first a rate limit with costs, where cheap jobs could otherwise starve a costly one. Equal keys are drawn by lot, so
+-- that none is always passed over.
 with contested as materialized (
-    {{ contested_keys }}
+    select *, random() as lot from ({{ contested_keys }}) as found
 ),
 line as (
-    select *, row_number() over (partition by id, tenant_id order by claim_order, job_id) as place
+    select *, case when is_rate then 1 else row_number() over (partition by id, tenant_id order by claim_order, job_id) end as place
     from (
         select contested.*, tenant_id, claim_order, job_id, position
         from (select * from ({{ needed_turns }}) as found where exists (select from contested)) as needed
@@ -126,9 +134,13 @@ line as (
     ) as jobs
 )
 select set_config('pgbroker.out_of_turn', array(
-    select case when id is not null then is_behind end
+    select case when id is not null then
+        is_behind and id = first_value(id) over (partition by job_id order by is_rate desc nulls last, assumed_cost = 1, lot)
+    end
     from (
-        select id, position, bool_or(position is null) over ahead or row_number() over ahead > greatest(fitting_jobs, 1) as is_behind
+        select
+            id, is_rate, assumed_cost, lot, job_id, position,
+            bool_or(position is null) over ahead or (not is_rate and row_number() over ahead > greatest(fitting_jobs, 1)) as is_behind
         from line
         window ahead as (partition by id order by {{ turn(line) }}, claim_order, job_id)
     ) as ordered
