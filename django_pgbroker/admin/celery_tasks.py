@@ -18,6 +18,7 @@ from django_pgbroker.domain.states import FINISHED_STATES, JobState
 from django_pgbroker.domain.text import make_printable
 from django_pgbroker.models import DeadLetter
 from django_pgbroker.models.index_scan import has_id
+from django_pgbroker.operations.queries.celery_workers import is_task
 from django_pgbroker.operations.queries.job_detail import JobDetail
 from django_pgbroker.presenters.jobs import JobSection, TaskView
 from django_pgbroker.presenters.text import describe_attempts, format_count, pretty_json
@@ -84,8 +85,7 @@ def describe_dead_letter_tries(jobs: Iterable[Any]) -> dict[int, str]:
 
 
 def view_task(detail: JobDetail) -> TaskView | None:
-    headers = getattr(detail.payload_row, "headers", None)
-    if not (isinstance(headers, dict) and CELERY_HEADER in headers):
+    if not is_task(detail.job):
         return None
     stored = arguments if isinstance(arguments := detail.arguments, dict) else {}
     # The envelope repeats the arguments of a sensitive body.

@@ -49,9 +49,9 @@ def show_stack(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpR
 
 
 def _is_stack_offered(_model_admin: ActionAdmin, request: HttpRequest, job: Any) -> bool:
-    from django_pgbroker.operations.queries.job_logs import is_running
+    from django_pgbroker.operations.queries.job_logs import can_show_stack
 
-    return job is not None and is_running(job) and can_view_executions(request)
+    return job is not None and can_view_executions(request) and can_show_stack(job)
 
 
 def with_stack_button[S: type[ActionAdmin]](model_admin: S) -> S:

@@ -66,7 +66,8 @@ def _draw_log(detail: JobDetail) -> Section:
     while size > _LOG_CHARACTERS:
         size -= len(records.pop(0).message)
     if not records:
-        return JobSection(_("Log"), remark=explain_empty_log(), permission="view_execution", layout="log")
+        worker = getattr(job, "worker", None) or next((each.worker for each in detail.executions), None)
+        return JobSection(_("Log"), remark=explain_empty_log(job, worker), permission="view_execution", layout="log")
     remark, secrets = "", find_job_secrets(job)
     records = [redact_row(each, secrets) for each in records]
     lines = [{"marker": each.text} if isinstance(each, Marker) else _log_line(each) for each in with_markers(records)]

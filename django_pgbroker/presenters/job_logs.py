@@ -8,6 +8,7 @@ from django.utils.translation import ngettext
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.job_logs import LONG_SECONDS, StackCause
+from django_pgbroker.operations.queries.celery_workers import is_run_by_celery, is_task
 from django_pgbroker.presenters.text import format_count
 
 
@@ -31,12 +32,17 @@ def with_markers(records: Iterable[Any]) -> Iterator[Any]:
         yield record
 
 
-def explain_empty_log() -> str:
+def explain_empty_log(job: Any, worker: Any = None) -> str:
+    """Pass the worker of the job's last attempt, if it is known."""
+    if is_run_by_celery(job, worker):
+        return _("No records. A task that runs in Celery's worker logs to that worker's output.")
     mode = get_settings().job_logs
     if mode == "off":
         return _("No records. PGBROKER['JOB_LOGS'] is off.")
     kept = _("Logs are kept for attempts that fail or run for %(seconds)s seconds or more.") % {"seconds": LONG_SECONDS}
     how = _("To save messages here, use ctx.logger, or add the handler django_pgbroker.JobLogHandler to LOGGING.")
+    if is_task(job):
+        how = _("To save messages here, add the handler django_pgbroker.JobLogHandler to LOGGING.")
     return " ".join([_("No records."), *([] if mode == "all" else [kept]), how])
 
 

@@ -66,13 +66,13 @@ def job_sections(
 ) -> list[Section]:
     """Return the page. The admin and the command each draw their own sections about attempts, the ``history``."""
     job = detail.job
-    traceback = detail.last_failure.traceback if detail.last_failure and has_traceback else None
+    traceback = detail.current_failure.traceback if detail.current_failure and has_traceback else None
     return [
         _summary(detail, task),
         _wait_causes(detail),
         *_stack(detail),
         *([task.call] if task else _arguments(detail)),
-        *_traceback(detail),
+        *traceback_sections(detail.current_failure),
         *(wait_sections(job, detail.limit_waits) if detail.is_live else [*_result(job), *_outcome(job, traceback)]),
         *_progress(detail),
         *history,
@@ -284,7 +284,7 @@ def execution_link(execution: Any) -> Link:
 
 def describe_attempt_errors(detail: JobDetail, executions: Sequence[Any]) -> list[Any]:
     """Return the error or reason of each attempt, without repeating the error of the page's traceback."""
-    failure = detail.last_failure
+    failure = detail.current_failure
     shown = failure and error_excerpt(failure.error_class, failure.error_message)
     errors = without_repeats((error_excerpt(each.error_class, each.error_message) for each in executions), shown)
     return [error or each.reason for error, each in zip(errors, executions, strict=True)]
@@ -319,8 +319,8 @@ def _stack(detail: JobDetail) -> list[Section]:
     return [Section(title, fields, text=stack.message, remark=describe_stack(stack), permission="view_execution")]
 
 
-def _traceback(detail: JobDetail) -> list[Section]:
-    if (failure := detail.last_failure) is None:
+def traceback_sections(failure: Any) -> list[Section]:
+    if failure is None:
         return []
     title = _("Traceback of attempt %(number)s") % {"number": failure.attempt}
     # A literal message is also in the line of code that raised it.

@@ -70,7 +70,7 @@ def timeline_section(events: Sequence[Event]) -> Section:
 
 def _attempts(detail: JobDetail, executions: Sequence[Any]) -> Iterator[tuple[datetime, Event]]:
     """Yield each attempt and its time. A traceback that is higher on the page is left out."""
-    shown = {detail.last_failure and detail.last_failure.traceback}
+    shown = {detail.current_failure and detail.current_failure.traceback}
     for each, note in zip(executions, describe_attempt_errors(detail, executions), strict=True):
         yield (
             each.leased_at or each.finished_at,

@@ -51,6 +51,15 @@ def test_every_traceback_is_escaped_and_needs_permission(operator, staff_with):
     assert "frame-" not in text_of(staff_with("view_job"), url)
 
 
+@pytest.mark.parametrize(("state", "leads"), [(JobState.COMPLETED, False), (JobState.CANCELLED, True)])
+def test_a_completed_job_has_its_old_traceback_in_its_history(operator, state, leads):
+    job = factories.ArchivedJobFactory(state=state)
+    factories.ExecutionFactory(failed=True, job_id=job.pk, traceback="old-frame")
+
+    for page in (text_of(operator, detail_url("archivedjob", job.pk)), jobs("show", str(job.pk)).out):
+        assert (page.index("old-frame") < page.index("Timeline")) is leads
+
+
 @pytest.mark.parametrize(
     ("before", "action", "after"),
     [

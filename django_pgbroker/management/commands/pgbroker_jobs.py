@@ -194,7 +194,7 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
         if options.json:
             write_json(self.stdout, {"id": job.pk, "records": [encode_record(each) for each in records]})
         elif not write_records(self.stdout, records):
-            self.stderr.write(explain_empty_log(), str)
+            self.stderr.write(explain_empty_log(job), str)
 
     def print_stack(self, options: Namespace) -> None:
         stack = fetch_stack(find_job(options.id, options.database))

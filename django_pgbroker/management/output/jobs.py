@@ -20,7 +20,7 @@ from django_pgbroker.models.jobs import PayloadFields
 from django_pgbroker.operations.limits.overview import LimitWait
 from django_pgbroker.operations.queries.job_detail import JobDetail
 from django_pgbroker.operations.workflows.dependency_graph import JobDependencies
-from django_pgbroker.presenters.jobs import executions_section, job_sections
+from django_pgbroker.presenters.jobs import executions_section, job_sections, traceback_sections
 from django_pgbroker.presenters.timeline import list_events, timeline_section
 from django_pgbroker.presenters.values import Section
 from django_pgbroker.presenters.wait_causes import explain_wait
@@ -248,7 +248,8 @@ def write_job_detail(out: OutputWrapper, detail: JobDetail, history: Sequence[An
 
     def present() -> list[Section]:
         timeline = timeline_section(list_events(detail, detail.executions, history))
-        return job_sections(detail, [timeline, executions_section(detail)])
+        earlier = traceback_sections(None if detail.current_failure else detail.last_failure)
+        return job_sections(detail, [timeline, executions_section(detail), *earlier])
 
     write_page(out, present, identity=identity, history=history, next_steps=filter(None, steps))
 

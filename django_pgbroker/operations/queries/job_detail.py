@@ -101,6 +101,11 @@ class JobDetail:
         return self.is_live and self.job.is_prefetched
 
     @property
+    def current_failure(self) -> Any:
+        """The last failure, unless the job has completed since."""
+        return None if self.state is JobState.COMPLETED else self.last_failure
+
+    @property
     def arguments(self) -> Any:
         """The stored arguments, with hidden values redacted."""
         return redact_arguments(getattr(self.payload_row, "arguments", None), self.job.job_type.name)

@@ -10,6 +10,7 @@ from django_pgbroker.domain.errors import ActionRefused
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Job, JobLog
 from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.queries.celery_workers import is_run_by_celery
 from django_pgbroker.runtime.db.listener import cancel_payload
 from django_pgbroker.runtime.db.notifier import notify_each_on_commit
 from django_pgbroker.store import job_logs
@@ -58,15 +59,21 @@ def is_running(job: Any) -> bool:
     return bool(job.state == JobState.RUNNING)
 
 
+def can_show_stack(job: Any) -> bool:
+    return is_running(job) and not is_run_by_celery(job, job.worker)
+
+
 def request_stack(job: Any) -> None:
     """Ask a running job's worker to save the handler's stack. The request is sent when the transaction commits.
 
     Raises:
-        ActionRefused: The job is not running.
+        ActionRefused: The job is not running, or is a task in Celery's worker.
         BrokerDatabaseError: The request could not be stored.
     """
     if not is_running(job):
         raise ActionRefused(f"Job {job.pk} is {JobState(job.state).label}. Only a running job has a stack.")
+    if not can_show_stack(job):
+        raise ActionRefused(f"Job {job.pk} is running in Celery's worker, which can't show a task's stack.")
     gateway = open_caller_gateway(job._state.db)
     with wrapping_database_errors(f"request the stack of job {job.pk}"), gateway.all_or_nothing(read_committed=True):
         job_logs.request_stack(gateway, job.worker_id, job.lease_token)

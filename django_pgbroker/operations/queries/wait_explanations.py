@@ -79,8 +79,23 @@ _TEXTS = {
 }
 
 
-def describe_cause(cause: WaitCause, seconds_left: float = 0.0) -> str:
-    return _(_TEXTS[cause][0]) % {"duration": describe_seconds(max(seconds_left, 0))}
+#: The sentences that differ for a task of Celery's worker.
+_CELERY_TEXTS = {
+    WaitCause.UNKNOWN_TYPE: gettext_noop(
+        "No worker knows this task. Deploy the code that defines it and restart the workers, or check that they import "
+        "its module."
+    ),
+}
+
+
+def describe_cause(cause: WaitCause, seconds_left: float = 0.0, *, is_celery: bool = False) -> str:
+    text = (is_celery and _CELERY_TEXTS.get(cause)) or _TEXTS[cause][0]
+    return _(text) % {"duration": describe_seconds(max(seconds_left, 0))}
+
+
+def needs_worker(cause: WaitCause) -> bool:
+    """Return whether the next step is to start a worker."""
+    return _TEXTS[cause][1] == _START_WORKER
 
 
 def find_next_step(cause: WaitCause, queue: str) -> str:

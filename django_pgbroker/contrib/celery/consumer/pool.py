@@ -143,7 +143,7 @@ class CeleryPool:
         return set() if self._has_worker_exited else self._delivered.copy()
 
     def read_stacks(self, lease_tokens: Collection[int]) -> dict[int, str]:
-        return dict.fromkeys(lease_tokens, "The stack of a task in Celery's worker isn't available.")
+        return {}
 
     def interrupt(self, lease_token: int, stop: Stop, *, is_last_call: bool) -> None:
         if lease_token in self._running:
