@@ -15,6 +15,7 @@ from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.admin.access import is_shared
 from django_pgbroker.domain.formatting import describe_age, describe_seconds, describe_wait, short_class_name
+from django_pgbroker.domain.validation import ProjectTime, describe_time
 from django_pgbroker.domain.workflows.group_counts import GroupCounts
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.presenters.text import format_count
@@ -57,25 +58,33 @@ def relative_time(when: datetime | None, read_at: datetime) -> SafeString | str:
         return NOTHING
     seconds = (read_at - when).total_seconds()
     text = describe_age(seconds) if seconds >= 0 else describe_wait(-seconds)
-    exact = _write_exact(when)
-    return format_html('<time datetime="{}Z" title="{} UTC">{}</time>', exact.replace(" ", "T"), exact, text)
+    machine_readable = f"{when.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
+    return format_html('<time datetime="{}" title="{}">{}</time>', machine_readable, describe_time(when), text)
 
 
 def exact_time(when: datetime | None, read_at: datetime) -> SafeString | str:
-    """Format a time in UTC for a detail page, followed by the relative time."""
+    """Format a time in the current time zone for a detail page, followed by the relative time."""
     if when is None:
         return NOTHING
-    return format_html('{} UTC <span class="pgb-quiet">{}</span>', _write_exact(when), relative_time(when, read_at))
+    return format_html('{} <span class="pgb-quiet">{}</span>', describe_time(when), relative_time(when, read_at))
 
 
-def wall_time(when: datetime) -> str:
-    """Format a time in its own zone, with seconds only if it has any."""
-    return f"{when:%Y-%m-%d %H:%M}" if when.second == when.microsecond == 0 else f"{when:%Y-%m-%d %H:%M:%S}"
+def wall_times(when: datetime) -> list[str]:
+    """Format a time in the current time zone, and also in its own zone if the clocks there differ."""
+    current = ProjectTime.in_current_zone(when)
+    pattern = "%Y-%m-%d %H:%M %Z" if when.second == when.microsecond == 0 else "%Y-%m-%d %H:%M:%S %Z"
+    times = [current] if current.utcoffset() == when.utcoffset() else [current, when]
+    return [f"{dateformat.format(each, 'D')} {each:{pattern}}" for each in times]
 
 
 def local_time(when: datetime) -> SafeString:
-    weekday = dateformat.format(when, "D")
-    return format_html('{} {} <span class="pgb-quiet">{}</span>', weekday, wall_time(when), f"{when:%:z}")
+    current, *own = wall_times(when)
+    return format_html("{}{}", current, under(*own))
+
+
+def under(*lines: object) -> SafeString:
+    """Return the small lines under the main text of a cell. Empty lines are left out."""
+    return format_html_join("", '<span class="pgb-under">{}</span>', ((each,) for each in lines if each))
 
 
 def draw_bar(percent: float) -> SafeString:
@@ -147,7 +156,3 @@ def _link(
     if query:
         url += "?" + urlencode(query)
     return format_html('<a href="{}">{}</a>', url, text)
-
-
-def _write_exact(when: datetime) -> str:
-    return f"{when.astimezone(UTC):%Y-%m-%d %H:%M:%S}"

@@ -1,6 +1,5 @@
 """The sections of a job's page that only the admin has: the log and the timeline."""
 
-from datetime import UTC
 from typing import Any
 
 from django.contrib.admin import AdminSite
@@ -14,6 +13,7 @@ from django_pgbroker.admin.rendering import HtmlRenderer
 from django_pgbroker.domain.batches import BATCH_BYTES
 from django_pgbroker.domain.job_logs import MAX_RECORDS
 from django_pgbroker.domain.text import make_lines_printable
+from django_pgbroker.domain.validation import ProjectTime, describe_time
 from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
 from django_pgbroker.operations.queries.job_detail import (
     SHOWN_ROWS,
@@ -78,11 +78,11 @@ def _draw_log(detail: JobDetail) -> Section:
 
 
 def _log_line(record: Any) -> dict[str, str]:
-    at = record.logged_at.astimezone(UTC)
+    at = ProjectTime.in_current_zone(record.logged_at)
     return {
         "key": f"{record.lease_token}-{record.number}",
-        "date": f"{at:%Y-%m-%d %H:%M:%S}",
-        "time": f"{at:%H:%M:%S.%f}"[:-3],
+        "date": describe_time(at),
+        "time": f"{at:%H:%M:%S}.{at.microsecond // 1000:03} {at:%Z}",
         "level": record.level,
         "source": record.source,
         "message": make_lines_printable(record.message),

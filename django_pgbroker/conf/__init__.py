@@ -69,4 +69,5 @@ def _forget_settings(*, setting: str, **_: object) -> None:
 setting_changed.connect(_forget_settings)
 DefaultZone.read_setting = lambda: django_settings.TIME_ZONE
 ProjectTime.find_naive_zone = lambda: None if django_settings.USE_TZ else timezone.get_default_timezone()
+ProjectTime.find_current_zone = timezone.get_current_timezone
 ProjectTime.read_now = lambda: timezone.now()  # noqa: PLW0108 - a test can replace the function

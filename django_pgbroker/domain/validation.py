@@ -79,11 +79,12 @@ def read_duration(name: str, value: Any) -> float:
 
 
 class ProjectTime:
-    """Django's view of time. A higher layer replaces the two functions, because this one cannot import Django."""
+    """Django's view of time. A higher layer replaces the three functions, because this one cannot import Django."""
 
     #: Returns the zone of naive datetimes, or ``None`` if the project uses aware ones.
     find_naive_zone: Callable[[], tzinfo | None] = lambda: None
     read_now: Callable[[], datetime] = lambda: datetime.now(UTC)
+    find_current_zone: Callable[[], tzinfo] = lambda: UTC
 
     @classmethod
     def localize(cls, value: datetime) -> datetime:
@@ -94,6 +95,19 @@ class ProjectTime:
     def now(cls) -> datetime:
         """Return ``timezone.now()`` in UTC."""
         return cls.localize(cls.read_now()).astimezone(UTC)
+
+    @classmethod
+    def in_current_zone(cls, when: datetime) -> datetime:
+        """Convert a time to the current time zone, unless that would take it out of the years 1 to 9999."""
+        try:
+            return when.astimezone(cls.find_current_zone())
+        except OverflowError:
+            return when
+
+
+def describe_time(when: datetime) -> str:
+    """Format a time for a page or a sentence, in the current time zone: ``2026-03-28 07:00:00 CET``."""
+    return f"{ProjectTime.in_current_zone(when):%Y-%m-%d %H:%M:%S %Z}"
 
 
 def read_time(name: str, value: Any) -> datetime:

@@ -9,6 +9,7 @@ from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.actions import permissions_of
 from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
+from django_pgbroker.domain.validation import describe_time
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.fields import UTCDateTimeField, foreign_key
 from django_pgbroker.models.managers import BrokerManager, ScheduleQuerySet
@@ -104,4 +105,4 @@ class ScheduleRun(models.Model):
         verbose_name_plural = _("occurrences")
 
     def __str__(self) -> str:
-        return f"{self.scheduled_for:%Y-%m-%d %H:%M:%S %Z}"
+        return describe_time(self.scheduled_for)

@@ -146,16 +146,10 @@ def _target(spec: ScheduleSpec) -> Section:
 
 
 def _run_times(times: Sequence[Occurrence], runs: Mapping[datetime, RunOverview] | None) -> Table:
-    is_utc = all(each.local.tzinfo == find_zone(UTC_NAME) for each in times)
     rows: list[tuple[Any, ...]] = [
-        (
-            LocalTime(each.local),
-            each.instant if is_utc else ExactTime(each.instant),
-            each.note and Styled("note", each.note),
-        )
-        for each in times
+        (LocalTime(each.local), each.instant, each.note and Styled("note", each.note)) for each in times
     ]
-    headings = (_("Local time"), _("Relative time") if is_utc else "UTC", _("Clock change"))
+    headings = (_("Time"), _("Relative time"), _("Clock change"))
     if runs is None:
         return Table(headings, rows, "local,UTC,note", full_width=True)
     for index, each in enumerate(times):

@@ -67,7 +67,7 @@ class Bar(NamedTuple):
 
 
 class ExactTime(NamedTuple):
-    """A time shown both exactly and relative to now, or in the admin as the local time in ``zone``."""
+    """A time shown both exactly and relative to now, or in the admin with the local time in ``zone``."""
 
     at: datetime
     zone: tzinfo | None = None

@@ -39,7 +39,7 @@ def test_preview_shows_the_next_ten_runs_and_saves_nothing(operator: Client):
 
     shown = page.partition('id="preview"')[2]
     assert mentions(shown, "02:30", "Europe/Berlin")
-    assert shown.count("+01:00") + shown.count("+02:00") == 10
+    assert shown.count(" CET<") + shown.count(" CEST<") == 10
     assert 'value="30 2 * * *"' in page
     assert not Schedule.objects.exists()
     assert not AuditEntry.objects.exists()

@@ -144,19 +144,15 @@ def test_late_and_failing_schedules_are_flagged_with_a_reason(operator: Client):
         assert other.name not in listed
 
 
-def test_redundant_job_name_and_utc_column_are_omitted(operator: Client):
+def test_redundant_job_name_is_omitted(operator: Client):
     every_hour = {"cron": None, "every": 3600, "tz": "UTC"}
     make("shop.send_receipt", **every_hour)
     listed = text_of(operator, list_url("schedule"))
     assert listed.count("shop.<wbr>send_<wbr>receipt") == 1
-    assert listed.count(" UTC</span>") == 1
-    page = text_of(operator, detail_url("schedule", Schedule.objects.get().pk))
-    assert ">UTC</th>" not in page
 
-    berlin = make("receipts")
+    make("receipts")
     listed = text_of(operator, list_url("schedule"))
     assert listed.count("shop.<wbr>send_<wbr>receipt") == 2
-    assert ">UTC</th>" in text_of(operator, detail_url("schedule", berlin.pk))
 
 
 def test_search_matches_a_name_prefix_or_an_id(operator: Client):

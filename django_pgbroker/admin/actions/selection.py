@@ -14,6 +14,7 @@ from django_pgbroker.admin.job_list.filters import ANY_TIME, PERIODS
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.validation import ProjectTime
 from django_pgbroker.models import JobType, Queue, Tenant
 from django_pgbroker.operations.queries.lookups import read_clock
 from django_pgbroker.presenters.text import format_count, format_counted
@@ -167,7 +168,7 @@ def describe_filter(job_filter: JobFilter, matches: "Matches", name: str) -> str
         template = (
             _("%(jobs)s enqueued since %(time)s") if job_filter.created_after else _("%(jobs)s finished since %(time)s")
         )
-        jobs = template % {"jobs": jobs, "time": f"{since:%Y-%m-%d %H:%M %Z}"}
+        jobs = template % {"jobs": jobs, "time": f"{ProjectTime.in_current_zone(since):%Y-%m-%d %H:%M %Z}"}
     return _in_queue(jobs, job_filter.queue) if job_filter.queue else jobs
 
 

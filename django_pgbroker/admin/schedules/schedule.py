@@ -1,11 +1,10 @@
 """The list and detail pages of schedules, with their status, timing and last run."""
 
-from datetime import UTC
 from typing import Any, ClassVar
 
 from django.contrib import admin
 from django.http import HttpRequest, HttpResponse
-from django.utils.html import format_html, format_html_join
+from django.utils.html import format_html
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
@@ -15,14 +14,14 @@ from django_pgbroker.admin.actions.buttons import add_button
 from django_pgbroker.admin.actions.selection import Selection, select_named
 from django_pgbroker.admin.audit_entry import audit_sections
 from django_pgbroker.admin.base import RestrictedColumns, Rows
-from django_pgbroker.admin.display import NOTHING, badge, breakable, is_id, link, relative_time, wall_time
+from django_pgbroker.admin.display import NOTHING, badge, breakable, is_id, link, relative_time, under, wall_times
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.admin.schedules.filters import OwnerFilter, ScheduledTypeFilter, ScheduleStateFilter, TenantFilter
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import BACKFILL_SCHEDULE, CREATE_SCHEDULE, EDIT_SCHEDULE
 from django_pgbroker.domain.formatting import describe_seconds
 from django_pgbroker.domain.schedules.occurrence_states import Cause
-from django_pgbroker.domain.schedules.time_zones import UTC_NAME, find_zone
+from django_pgbroker.domain.schedules.time_zones import find_zone
 from django_pgbroker.models import Schedule, ScheduleRun
 from django_pgbroker.presenters.values import Section, created_link, schedule_badge
 
@@ -55,7 +54,7 @@ class ScheduleAdmin(RestrictedColumns, ActionAdmin):
     list_display_links = None
     column_models = {"last": ScheduleRun}
     list_filter = (ScheduleStateFilter, OwnerFilter, TenantFilter, ScheduledTypeFilter)
-    note = gettext_lazy("Newest first. Times are in each schedule's time zone.")
+    note = gettext_lazy("Newest first.")
     empty_note = gettext_lazy("There are no schedules. Create one here, or declare one with @job(schedule=…).")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
@@ -90,12 +89,13 @@ class ScheduleAdmin(RestrictedColumns, ActionAdmin):
         from django_pgbroker.domain.schedules.descriptions import describe_owner
 
         target = schedule.overview.target
-        under = [breakable(target) if schedule.job_type else target] if target != schedule.name else []
-        under += [describe_owner(schedule.owner)] if schedule.owner else []
         return format_html(
             "{}{}",
             link(self.admin_site, Schedule, schedule.pk, breakable(schedule.name)),
-            format_html_join("", '<span class="pgb-under">{}</span>', ((each,) for each in under)),
+            under(
+                target != schedule.name and (breakable(target) if schedule.job_type else target),
+                schedule.owner and describe_owner(schedule.owner),
+            ),
         )
 
     @admin.display(description=gettext_lazy("state"))
@@ -115,14 +115,8 @@ class ScheduleAdmin(RestrictedColumns, ActionAdmin):
         spec = schedule.overview.spec
         if schedule.overview.next_run_at is None or spec is None:
             return NOTHING
-        times = [f"{wall_time(schedule.next_run_at.astimezone(UTC))} UTC"]
-        if spec.recurrence.zone != UTC_NAME:
-            times.insert(0, wall_time(schedule.next_run_at.astimezone(find_zone(spec.recurrence.zone))))
-        return format_html(
-            "{} {}",
-            relative_time(schedule.next_run_at, schedule.read_at),
-            format_html_join("", '<span class="pgb-under">{}</span>', ((each,) for each in times)),
-        )
+        times = wall_times(schedule.next_run_at.astimezone(find_zone(spec.recurrence.zone)))
+        return format_html("{} {}", relative_time(schedule.next_run_at, schedule.read_at), under(*times))
 
     @admin.display(description=gettext_lazy("last run"))
     def last(self, schedule: Any) -> SafeString | str:

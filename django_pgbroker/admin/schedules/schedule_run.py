@@ -90,9 +90,9 @@ class ScheduleRunAdmin(RestrictedColumns, ReadOnlyAdmin):
             return _("Occurrence of a deleted schedule, %(time)s") % {"time": obj}
         return _("Occurrence of %(name)s, %(time)s") % {"name": schedule.name, "time": obj}
 
-    @admin.display(description=gettext_lazy("due (UTC)"))
+    @admin.display(description=gettext_lazy("due"))
     def due(self, run: ScheduleRun) -> str:
-        return f"{run.scheduled_for:%Y-%m-%d %H:%M:%S}"
+        return str(run)
 
     @admin.display(description=gettext_lazy("schedule"))
     def schedule_link(self, run: Any) -> SafeString | str:

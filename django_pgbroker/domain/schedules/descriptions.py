@@ -12,6 +12,7 @@ from django_pgbroker.domain.schedules.recurrence import Recurrence
 from django_pgbroker.domain.schedules.spec import Overlap, ScheduleSpec
 from django_pgbroker.domain.schedules.targets import GroupTemplate
 from django_pgbroker.domain.schedules.wall_time import MissingTime, RepeatedTime
+from django_pgbroker.domain.validation import describe_time
 
 _WEEKDAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
 _MONTHS = (
@@ -199,10 +200,10 @@ def describe_timing(recurrence: Recurrence) -> str:
         return f"{describe_cron(expression)}, in {recurrence.zone}"
     if recurrence.every is not None:
         anchor = recurrence.anchor or recurrence.start
-        since = f", counted from {anchor:%Y-%m-%d %H:%M:%S} UTC" if anchor else ""
+        since = f", counted from {describe_time(anchor)}" if anchor else ""
         return f"Every {describe_duration(recurrence.every)}{since}"
     assert recurrence.at is not None
-    return f"Once, at {recurrence.at:%Y-%m-%d %H:%M:%S} UTC"
+    return f"Once, at {describe_time(recurrence.at)}"
 
 
 def describe_target(spec: ScheduleSpec) -> str:
@@ -228,9 +229,9 @@ def describe_policies(spec: ScheduleSpec) -> list[tuple[str, str]]:
     if recurrence.jitter:
         policies.append(("jitter", f"jobs start up to {describe_duration(recurrence.jitter)} later"))
     if recurrence.start is not None:
-        policies.append(("start", f"not before {recurrence.start:%Y-%m-%d %H:%M:%S} UTC"))
+        policies.append(("start", f"not before {describe_time(recurrence.start)}"))
     if recurrence.end is not None:
-        policies.append(("end", f"before {recurrence.end:%Y-%m-%d %H:%M:%S} UTC"))
+        policies.append(("end", f"before {describe_time(recurrence.end)}"))
     return policies
 
 

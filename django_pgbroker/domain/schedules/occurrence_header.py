@@ -7,6 +7,7 @@ from typing import Any
 
 from django_pgbroker.domain.internal_headers import SCHEDULE_HEADER
 from django_pgbroker.domain.schedules.occurrence_states import Cause
+from django_pgbroker.domain.validation import describe_time
 
 
 @dataclass(frozen=True)
@@ -24,11 +25,11 @@ class Missed:
 
     def __str__(self) -> str:
         if self.count == 1:
-            return f"1 occurrence was missed, at {self.first:%Y-%m-%d %H:%M:%S} UTC"
+            return f"1 occurrence was missed, at {describe_time(self.first)}"
         prefix = "" if self.is_exact else "at least "
         return (
             f"{prefix}{self.count} occurrences were missed, "
-            f"from {self.first:%Y-%m-%d %H:%M:%S} to {self.last:%Y-%m-%d %H:%M:%S} UTC"
+            f"from {describe_time(self.first)} to {describe_time(self.last)}"
         )
 
 

@@ -12,6 +12,7 @@ from django.db import DatabaseError, IntegrityError, InterfaceError
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import InvalidSchedule, ScheduleNotFound
 from django_pgbroker.domain.schedules.spec import ScheduleSpec, read_stored
+from django_pgbroker.domain.validation import describe_time
 from django_pgbroker.operations.actions.permissions import require
 from django_pgbroker.operations.actions.runner import ActionRun
 from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
@@ -80,7 +81,7 @@ def require_next_run(spec: ScheduleSpec, now: datetime) -> datetime:
         raise InvalidSchedule(
             field,
             "The schedule would never run because it has no occurrences after the current time "
-            f"({now:%Y-%m-%d %H:%M:%S} UTC).",
+            f"({describe_time(now)}).",
         )
     return found
 

@@ -12,7 +12,7 @@ from django_pgbroker.domain.schedules.occurrence_states import Cause
 from django_pgbroker.domain.schedules.planning import DueSchedule, PlannedOccurrence
 from django_pgbroker.domain.schedules.spec import Overlap, ScheduleSpec, read_stored
 from django_pgbroker.domain.schedules.wall_time import FIRST_YEAR
-from django_pgbroker.domain.validation import read_integer, read_time
+from django_pgbroker.domain.validation import describe_time, read_integer, read_time
 from django_pgbroker.operations.actors import ActorLike
 from django_pgbroker.operations.enqueue.pipeline import notify
 from django_pgbroker.operations.handles import JobHandle
@@ -136,9 +136,7 @@ def backfill_schedule(
     begin, end = read_time("first", first), read_time("last", last)
     maximum = read_integer("limit", limit, 1, MAX_BACKFILLED)
     if end <= begin:
-        raise InvalidOption(
-            f"last ({end:%Y-%m-%d %H:%M:%S} UTC) must be later than first ({begin:%Y-%m-%d %H:%M:%S} UTC)."
-        )
+        raise InvalidOption(f"last ({describe_time(end)}) must be later than first ({describe_time(begin)}).")
     if begin.year < FIRST_YEAR:
         raise InvalidOption(f"first must be in {FIRST_YEAR} or later, got {begin.isoformat()}.")
     with locking_schedule(actions.BACKFILL_SCHEDULE, schedule, actor, reason, source, tenant, using) as (run, locked):
@@ -180,7 +178,7 @@ def _refuse_too_many_jobs(spec: ScheduleSpec, missing: Sequence[datetime]) -> No
         raise InvalidOption(
             f"{counted(len(missing), 'occurrence')} with {counted(jobs_each, 'job')} each would create "
             f"{len(missing) * jobs_each:,} jobs, but the limit for a backfill is {MAX_BACKFILLED_JOBS:,}. Use a "
-            f"shorter range. Ending it at {missing[maximum]:%Y-%m-%d %H:%M:%S} UTC covers the first {maximum:,}."
+            f"shorter range. Ending it at {describe_time(missing[maximum])} covers the first {maximum:,}."
         )
 
 
@@ -222,8 +220,8 @@ def _list_past(
     bound = min(locked.counts_from, locked.now) if locked.is_active else locked.now
     if begin > bound:
         raise InvalidOption(
-            f"first ({begin:%Y-%m-%d %H:%M:%S} UTC) must be in the past. The scheduler creates the occurrences after "
-            f"{bound:%Y-%m-%d %H:%M:%S} UTC."
+            f"first ({describe_time(begin)}) must be in the past. The scheduler creates the occurrences after "
+            f"{describe_time(bound)}."
         )
     until = min(end, bound.astimezone(UTC) + _MICROSECOND)
     found = spec.recurrence.list_between(begin, until, maximum)
@@ -231,8 +229,8 @@ def _list_past(
         following = spec.recurrence.next_after(found[-1])
         if following is not None and following < until:
             raise InvalidOption(
-                f"The range from {begin:%Y-%m-%d %H:%M:%S} to {until:%Y-%m-%d %H:%M:%S} UTC has more than "
-                f"{counted(maximum, 'occurrence')}. Use a shorter range. Ending it at {following:%Y-%m-%d %H:%M:%S} "
-                f"UTC covers the first {maximum:,}."
+                f"The range from {describe_time(begin)} to {describe_time(until)} has more than "
+                f"{counted(maximum, 'occurrence')}. Use a shorter range. Ending it at {describe_time(following)} "
+                f"covers the first {maximum:,}."
             )
     return tuple(found)

@@ -1,13 +1,13 @@
 """List awaited and sent workflow signals, and send one on behalf of an operator."""
 
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import Any
 
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import ActionRefused, InvalidOption
 from django_pgbroker.domain.names import DEFAULT_TENANT, suggest
-from django_pgbroker.domain.validation import read_required_text
+from django_pgbroker.domain.validation import describe_time, read_required_text
 from django_pgbroker.models import JobDependency, Signal, Tenant
 from django_pgbroker.models.sizes import without_values
 from django_pgbroker.operations.databases import open_caller_gateway
@@ -94,7 +94,7 @@ def send_new_signal(name: str, *, tenant: str = DEFAULT_TENANT, using: str | Non
         return
     signals = Signal.objects.using(using or current_database())
     sent = signals.defer("payload").filter(name=name, tenant__name=tenant).first()
-    when = f" at {sent.sent_at.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC by {sent.sent_by or 'code'}" if sent else ""
+    when = f" at {describe_time(sent.sent_at)} by {sent.sent_by or 'code'}" if sent else ""
     raise ActionRefused(
         f"Signal {name!r} was already sent{when}. A signal can be sent only once, so its original payload was kept."
     )
