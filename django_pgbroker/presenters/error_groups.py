@@ -1,13 +1,15 @@
 """The page of an error group."""
 
 from collections.abc import Mapping
+from typing import Any
 
 from django.utils.translation import gettext as _
 
 from django_pgbroker.domain.formatting import full_class_name
 from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.operations.failures.error_groups import SHOWN_MEMBERS, ErrorDetail
-from django_pgbroker.presenters.text import describe_attempts, format_count
+from django_pgbroker.operations.queries.queue_status import Depth
+from django_pgbroker.presenters.text import describe_attempts
 from django_pgbroker.presenters.values import (
     ListLink,
     Section,
@@ -25,14 +27,12 @@ from django_pgbroker.presenters.values import (
 def error_group_sections(detail: ErrorDetail, attempts: Mapping[int, str] | None = None) -> list[Section]:
     """Return the page. ``attempts`` can replace the text in that column, by the ID of a dead letter."""
     group = detail.group
-    fingerprint, dead = write_fingerprint(group.fingerprint), group.dead_count
+    fingerprint = write_fingerprint(group.fingerprint)
     fields = [
         (_("Exception class"), name(full_class_name(group.error_class))),
-        (_("Count"), group.seen_count),
-        (
-            _("Dead letters"),
-            dead and ListLink("deadletter", {"fingerprint": fingerprint}, format_count(dead), str(dead)),
-        ),
+        (_("Unfinished jobs"), _link_jobs(detail, "job", Depth(detail.unfinished, detail.is_unfinished_exact))),
+        (_("Dead letters"), _link_jobs(detail, "deadletter", Depth(group.dead_count))),
+        (_("Failed attempts"), group.seen_count),
         (_("First seen"), group.first_seen_at),
         (_("Last seen"), group.last_seen_at),
         (_("Latest job"), job_link(group.last_job_id)),
@@ -51,6 +51,15 @@ def error_group_sections(detail: ErrorDetail, attempts: Mapping[int, str] | None
     ]
 
 
+def _link_jobs(detail: ErrorDetail, model: str, count: Depth, member: Any = None) -> ListLink | int:
+    if count == Depth(0):
+        return 0
+    filters = {"fingerprint": write_fingerprint(detail.group.fingerprint)}
+    if member:
+        filters |= {"tenant": member.tenant_id, "queue": member.queue_id, "job_type": member.job_type_id}
+    return ListLink(model, filters, str(count), str(count).replace(",", ""))
+
+
 def _members(detail: ErrorDetail) -> Section:
     rows = [
         (
@@ -58,16 +67,18 @@ def _members(detail: ErrorDetail) -> Section:
             named_link("queue", each.queue),
             name(each.job_type.name),
             each.seen_count,
-            each.dead_count,
+            _link_jobs(detail, "deadletter", Depth(each.dead_count), each),
             each.last_seen_at,
+            _link_jobs(detail, "job", Depth(each.unfinished_count, detail.is_unfinished_exact), each),
         )
         for each in detail.members
     ]
-    headings = (_("Tenant"), _("Queue"), _("Job type"), _("Count"), _("Dead letters"), _("Last seen"))
-    remark = _("Showing the %(count)s most frequent.") % {"count": SHOWN_MEMBERS} if len(rows) == SHOWN_MEMBERS else ""
-    return Section(
-        _("Affected jobs"), table=Table(headings, rows, "tenant,queue,type,seen,dead,last_seen"), remark=remark
+    counts = (_("Failed attempts"), _("Dead letters"), _("Last seen"), _("Unfinished jobs"))
+    table = Table(
+        (_("Tenant"), _("Queue"), _("Job type"), *counts), rows, "tenant,queue,type,seen,dead,last_seen,unfinished"
     )
+    remark = _("Showing the %(count)s most frequent.") % {"count": SHOWN_MEMBERS} if len(rows) == SHOWN_MEMBERS else ""
+    return Section(_("By queue and job type"), table=table, remark=remark)
 
 
 def _dead_letters(detail: ErrorDetail, attempts: Mapping[int, str]) -> Section:

@@ -5,13 +5,17 @@ from datetime import timedelta
 import pytest
 from django.core.management import call_command
 from django.db.models import F
+from django.utils import timezone
 from django.utils.html import strip_tags
 
-from django_pgbroker import discard_jobs, redrive_jobs
+from django_pgbroker import cancel_jobs, discard_jobs, find_error, redrive_jobs
 from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.models import ErrorGroup, Job
 from django_pgbroker.models.clock import Clock
+from django_pgbroker.store.failures import error_groups
 from django_pgbroker.testing import run_jobs
+from tests import factories
+from tests.admin.pages import detail_url, list_url, sections_of
 from tests.admin.test_dashboard import URL, href
 from tests.messages import mentions
 from tests.worker.handlers import declare
@@ -84,9 +88,79 @@ def test_an_error_without_dead_letters_is_shown_until_its_job_recovers(operator,
     flaky.enqueue()
     run()
     [error] = errors(operator)
-    assert "href" not in error.detail
+    assert href(error.detail).startswith(list_url("job") + "?fingerprint=")
 
     Job.objects.update(available_at=Clock())
     run()
     assert not Job.objects.exists()
     assert errors(operator) == []
+
+
+@pytest.fixture
+def retrying_ids(declare):
+    """Four jobs that have failed twice, and wait for an hour."""
+
+    @declare(max_attempts=5, retry=Constant(3_600))
+    def sync():
+        raise ValueError("busy")
+
+    ids = [sync.enqueue().id for _ in range(4)]
+    run()
+    Job.objects.update(available_at=Clock())
+    run()
+    return ids
+
+
+def facts_of_error(client):
+    facts = dict(sections_of(client, detail_url("errorgroup", ErrorGroup.objects.get().pk))[0].facts)
+    return [facts[label] for label in ("Unfinished jobs", "Dead letters", "Failed attempts")]
+
+
+def test_the_page_counts_jobs_apart_from_their_attempts(operator, retrying_ids):
+    unfinished, dead, attempts = facts_of_error(operator)
+
+    assert [strip_tags(str(each)) for each in (unfinished, dead, attempts)] == ["4", "0", "8"]
+    assert href(unfinished) == f"{list_url('job')}?fingerprint={ErrorGroup.objects.get().pk:016x}"
+
+
+def test_a_job_counts_only_for_its_latest_error(retrying_ids):
+    fingerprint = ErrorGroup.objects.get().pk
+    factories.ExecutionFactory(failed=True, job_id=retrying_ids[0], lease_token=2**62, finished_at=timezone.now())
+
+    detail = find_error(fingerprint)
+
+    assert (detail.unfinished, detail.is_unfinished_exact) == (3, True)
+    assert [each.unfinished_count for each in detail.members] == [3]
+
+
+def test_the_page_follows_a_redrive_without_waiting_for_maintenance(operator, dead_ids):
+    redrive_jobs(dead_ids[:1], actor="test")
+
+    assert [strip_tags(str(each)) for each in facts_of_error(operator)] == ["1", "2", "3"]
+
+
+@pytest.mark.parametrize("days", [0, 3])
+def test_an_error_of_any_age_is_a_problem_until_its_last_retry_is_gone(operator, retrying_ids, days):
+    age = timedelta(days=days)
+    ErrorGroup.objects.update(first_seen_at=F("first_seen_at") - age, last_seen_at=F("last_seen_at") - age)
+    cancel_jobs([ErrorGroup.objects.get().last_job_id], actor="test")
+
+    [error] = errors(operator)
+    assert mentions(strip_tags(error.detail), 3, 8)
+
+    cancel_jobs(list(Job.objects.values_list("pk", flat=True)), actor="test")
+    assert errors(operator) == []
+
+
+@pytest.mark.parametrize("hidden_from", ["the head of the queue", "the latest job"])
+def test_retries_are_found_among_more_jobs_than_are_checked(operator, retrying_ids, monkeypatch, hidden_from):
+    monkeypatch.setitem(error_groups._ALL_ERRORS_LIMITS, "newest", 4)
+    monkeypatch.setitem(error_groups._ONE_ERROR_LIMITS, "newest", 4)
+    queue = Job.objects.first().queue
+    others = factories.JobFactory.create_batch(6, queue=queue, due=hidden_from == "the head of the queue")
+    if hidden_from == "the latest job":
+        ErrorGroup.objects.update(last_job_id=others[-1].pk)
+    cancel_jobs([ErrorGroup.objects.get().last_job_id], actor="test")
+
+    assert len(errors(operator)) == 1
+    assert strip_tags(facts_of_error(operator)[0]).endswith("+")

@@ -1,5 +1,6 @@
 """The admin pages of error groups: contents, links, actions and query counts."""
 
+import re
 from collections.abc import Callable
 from datetime import timedelta
 from typing import Any
@@ -189,8 +190,8 @@ def test_query_count_is_independent_of_the_number_of_dead_letters(operator: Clie
         factories.ErrorGroupMemberFactory(fingerprint=MAX_BIGINT, tenant__name=f"tenant-{n}")
     with CaptureQueriesContext(connection) as with_many:
         page = operator.get(url_of("errorgroup", group)).content.decode()
-    assert len(with_many) == len(with_one) <= 12
+    assert len(with_many) == len(with_one) <= 14
     assert page.count("tenant-") == 49
     for query in with_many:
         # Every count has a limit.
-        assert "count(" not in query["sql"].lower() or "limit 1000::bigint" in query["sql"]
+        assert "count(" not in query["sql"].lower() or re.search(r"limit 10*::bigint", query["sql"])

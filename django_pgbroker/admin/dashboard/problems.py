@@ -10,7 +10,7 @@ from django_pgbroker.admin.access import Viewer
 from django_pgbroker.admin.display import shorten
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.validation import write_fingerprint
-from django_pgbroker.models import DeadLetter
+from django_pgbroker.models import DeadLetter, Job
 from django_pgbroker.operations.problems.descriptions import Problem, ProblemKind
 
 #: The text and colour of each kind's badge.
@@ -28,6 +28,8 @@ _BADGES = {
     ProblemKind.FAILING_JOBS: (_("Retrying"), "paused"),
     ProblemKind.LATE_SCHEDULE: (_("Late schedule"), "failed"),
 }
+
+_JOBS_OF_ERROR = {ProblemKind.DEAD_LETTERS: DeadLetter, ProblemKind.FAILING_JOBS: Job}
 
 
 class Row(NamedTuple):
@@ -53,5 +55,5 @@ def format_problem(viewer: Viewer, problem: Problem) -> Row:
 
 def _list_details(viewer: Viewer, problem: Problem) -> Iterator[str]:
     yield from problem.details if problem.kind is ProblemKind.STALLED_JOBS else map(shorten, problem.details)
-    if problem.kind is ProblemKind.DEAD_LETTERS and problem.sentence.pk and viewer.can_view(DeadLetter):
-        yield viewer.link(_("View jobs"), DeadLetter, fingerprint=write_fingerprint(problem.sentence.pk))
+    if (model := _JOBS_OF_ERROR.get(problem.kind)) and problem.sentence.pk and viewer.can_view(model):
+        yield viewer.link(_("View jobs"), model, fingerprint=write_fingerprint(problem.sentence.pk))

@@ -206,7 +206,7 @@ class ErrorGroupAdmin(ActionAdmin):
         message = shorten(" ".join((group.error_start or "").split()))
         return format_html('{} <span class="pgb-under">{}</span>', str(group), message)
 
-    @admin.display(description=gettext_lazy("count"))
+    @admin.display(description=gettext_lazy("failed attempts"))
     def seen(self, group: ErrorGroup) -> str:
         return format_count(group.seen_count)
 

@@ -83,6 +83,8 @@ def encode_error_detail(detail: ErrorDetail, history: Sequence[Any]) -> dict[str
     return {
         **encode_error(detail.group),
         "traceback": detail.group.traceback,
+        "unfinished": detail.unfinished,
+        "is_unfinished_exact": detail.is_unfinished_exact,
         "members": [
             {
                 "tenant": member.tenant.name,
@@ -90,6 +92,7 @@ def encode_error_detail(detail: ErrorDetail, history: Sequence[Any]) -> dict[str
                 "type": member.job_type.name,
                 "seen": member.seen_count,
                 "dead": member.dead_count,
+                "unfinished": member.unfinished_count,
                 "last_seen_at": member.last_seen_at,
             }
             for member in detail.members

@@ -1,5 +1,6 @@
 """List, mute and annotate error groups."""
 
+from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from datetime import datetime
@@ -24,6 +25,7 @@ from django_pgbroker.operations.pages import WINDOW_ROWS, Page
 from django_pgbroker.runtime.db.notifier import notify_breakers_on_commit
 from django_pgbroker.store.failures import error_groups
 from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.tenancy import is_limited
 
 #: The maximum numbers of members and dead letters that are read for one group.
 SHOWN_MEMBERS = 50
@@ -31,6 +33,9 @@ SHOWN_DEAD_LETTERS = 10
 
 #: A group's tenants and job types are counted among at most this many members.
 COUNTED_MEMBERS = 1_000
+
+#: A group with fewer dead letters shows their current number, because the stored one needs maintenance to run.
+_COUNTED_DEAD_LETTERS = 1_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,11 +46,16 @@ class ErrorDetail:
         group: The `ErrorGroup` instance.
         members: Up to 50 `ErrorGroupMember` instances, one per tenant, queue and job type, most frequent first.
         dead_letters: The 10 newest `DeadLetter` instances with this error.
+        unfinished: The number of waiting and running jobs whose latest failed attempt had this error. Each member has
+            its share as `unfinished_count`.
+        is_unfinished_exact: `False` if there may be more, because there were too many jobs to check them all.
     """
 
     group: Any
     members: tuple[Any, ...]
     dead_letters: tuple[Any, ...]
+    unfinished: int = 0
+    is_unfinished_exact: bool = True
 
 
 def list_errors(
@@ -99,7 +109,8 @@ def find_error(fingerprint: int | str, *, using: str | None = None) -> ErrorDeta
         using: The database alias. Defaults to the `DATABASE` setting.
 
     Returns:
-        An object with the `group`, its `members` (counts per tenant, queue and job type) and its newest `dead_letters`.
+        An object with the `group`, its `members` (counts per tenant, queue and job type), its newest `dead_letters`,
+            and the number of `unfinished` jobs whose latest failed attempt had this error.
 
     Raises:
         InvalidOption: The fingerprint is malformed.
@@ -119,11 +130,22 @@ def find_error(fingerprint: int | str, *, using: str | None = None) -> ErrorDeta
         .defer("arguments", "headers", "result", "progress")
     )
     names = ("tenant", "queue", "job_type")
-    return ErrorDetail(
-        group,
-        tuple(members.prefetch_related(*names).order_by("-seen_count", "pk")[:SHOWN_MEMBERS]),
-        tuple(dead.select_related(*names).annotate(read_at=_clock())[:SHOWN_DEAD_LETTERS]),
-    )
+    shown = tuple(members.prefetch_related(*names).order_by("-seen_count", "pk")[:SHOWN_MEMBERS])
+    newest = tuple(dead.select_related(*names).annotate(read_at=_clock())[:SHOWN_DEAD_LETTERS])
+    failing = error_groups.count_failing_jobs(open_caller_gateway(database), number)
+    for each in shown:
+        each.unfinished_count = failing.by_member[each.tenant.name, each.queue_id, each.job_type_id]
+    if not is_limited():  # The count would read past the dead letters of other tenants.
+        _recount_dead_letters(group, shown, dead)
+    return ErrorDetail(group, shown, newest, failing.by_error[number], failing.is_exact)
+
+
+def _recount_dead_letters(group: Any, members: Iterable[Any], dead: QuerySet[Any, Any]) -> None:
+    counts = Counter(dead.values_list("tenant_id", "queue_id", "job_type_id")[:_COUNTED_DEAD_LETTERS])
+    if counts.total() < _COUNTED_DEAD_LETTERS:
+        group.dead_count = counts.total()
+        for each in members:
+            each.dead_count = counts[each.tenant_id, each.queue_id, each.job_type_id]
 
 
 def mute_error(

@@ -188,10 +188,12 @@ def _describe_error(error: OpenError) -> Problem:
         age = _("new, first seen %(duration)s ago") % {"duration": _between(error.first_seen_at, error.read_at)}
     else:
         age = _("last seen %(duration)s ago") % {"duration": _between(error.last_seen_at, error.read_at)}
-    failures = ngettext("%(count)s failure", "%(count)s failures", error.failures)
+    failures = ngettext("%(count)s failed attempt", "%(count)s failed attempts", error.failures)
+    retrying = ngettext("%(count)s job is being retried", "%(count)s jobs are being retried", error.retrying.jobs)
     problem = descriptions.describe_error(error.fingerprint, error.error_class, error.job_types, error.dead_letters)
     return problem.with_details(
         " ".join((error.message_start or "").split()),
+        retrying % {"count": error.retrying} if error.retrying.jobs else None,
         failures % {"count": number_format(error.failures, force_grouping=True)},
         age,
     )

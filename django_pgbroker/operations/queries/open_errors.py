@@ -3,19 +3,20 @@
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from django.db.models import Field, OuterRef, Q, QuerySet, Subquery, Value
+from django.db.models import Field, OuterRef, QuerySet, Subquery, Value
 from django.db.models.lookups import IsNull
 
 from django_pgbroker.domain.alerts.rules import NEW_FOR
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.models import ArchivedJob, ErrorGroupMember, Job
+from django_pgbroker.models import ArchivedJob, ErrorGroupMember
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.managers import Left
 from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.store.problems import find_persistent_errors
+from django_pgbroker.operations.queries.queue_status import Depth
+from django_pgbroker.store.failures.error_groups import count_failing_jobs
 from django_pgbroker.tenancy import is_limited
 
-#: The number of most recent errors that are checked for retrying jobs, and that are ranked by their dead letters.
+#: The number of most recent errors that are checked for new dead letters, and that are ranked by their dead letters.
 _RECENT_ERRORS = 100
 _RANKED_ERRORS = 1_000
 
@@ -29,7 +30,7 @@ _COLUMNS = (
 
 
 class OpenError(NamedTuple):
-    """An error group. It has no ``dead_letters`` if its jobs are only being retried."""
+    """An error group, with its failed attempts, its dead letters and the jobs that are being retried after it."""
 
     fingerprint: int
     error_class: str
@@ -40,6 +41,7 @@ class OpenError(NamedTuple):
     read_at: datetime
     failures: int
     dead_letters: int
+    retrying: Depth
 
     @property
     def is_new(self) -> bool:
@@ -47,11 +49,11 @@ class OpenError(NamedTuple):
 
 
 def list_open_errors(groups: QuerySet[Any, Any], limit: int) -> list[OpenError]:
-    """Return the open errors among the unmuted ``groups``, with the most dead letters and then the most failures first.
+    """Return the open errors among the unmuted ``groups``, with the most dead letters and then the most retries first.
 
-    The result has the ``limit`` largest of those with dead letters. An error without any is open if a job keeps failing
-    with it, or if it is new and its latest job is being retried. This looks at the jobs themselves, because a group's
-    counts lag behind a redrive, and need a running worker.
+    The result has the ``limit`` largest of those with dead letters. An error without any is open while a job is being
+    retried after it. This looks at the jobs themselves, because a group's counts lag behind a redrive, and need a
+    running worker.
     """
     if groups.query.is_empty():
         return []
@@ -61,6 +63,7 @@ def list_open_errors(groups: QuerySet[Any, Any], limit: int) -> list[OpenError]:
     rows = newest.annotate(read_at=Clock(), start=Left("message", 200), job_types=job_types)
     if is_limited():  # These users see only the groups in which they have dead letters.
         found = list(rows.annotate(has_dead=Value(True)).values_list(*_COLUMNS, named=True)[:_RECENT_ERRORS])
+        errors = [_to_error(each, Depth(0, is_exact=False)) for each in found]
     else:
         # Without statistics, the planner would expect few rows and sort them all. ">=" and a limit that it can't
         # evaluate prevent that.
@@ -68,25 +71,18 @@ def list_open_errors(groups: QuerySet[Any, Any], limit: int) -> list[OpenError]:
         dead = dead.order_by("-fingerprint", "-pk")
         template = "(SELECT count(*) FROM (%(subquery)s LIMIT (SELECT %(limit)s)) AS dead)"
         count = Subquery(dead.values("pk"), template=template, limit=_COUNTED_DEAD_LETTERS)
-        # A redrive keeps the job's ID and resets its attempts. A claim counts one.
-        retrying = Job.objects.filter(Q(attempt__gt=1) | Q(attempt=1) & ~Q(state=JobState.RUNNING))
-        rows = rows.annotate(
-            has_dead=_has_row(dead),
-            counted_dead=count,
-            is_retrying=_has_row(retrying.filter(pk=OuterRef("last_job_id"))),
-        )
+        rows = rows.annotate(has_dead=_has_row(dead), counted_dead=count)
         ranked = newest.filter(dead_count__gt=0).values("pk")[:_RANKED_ERRORS]
         with_dead = rows.filter(pk__in=ranked, has_dead=True).order_by("-dead_count", "-pk")
         found = list(with_dead.values_list(*_COLUMNS, "counted_dead", named=True)[:limit])
-        recent = rows.filter(last_seen_at__gt=Clock() - NEW_FOR).exclude(pk__in=[each.pk for each in found])
-        others: list[Any] = []
-        for each in recent.values_list(*_COLUMNS, "is_retrying", named=True)[:_RECENT_ERRORS]:
-            is_open = each.has_dead or (each.is_retrying and _to_error(each).is_new)
-            (found if is_open else others).append(each)
-        if others:
-            persistent = {each.fingerprint for each in find_persistent_errors(open_caller_gateway(rows.db))}
-            found += [each for each in others if each.pk in persistent]
-    return sorted(map(_to_error, found), key=lambda each: (-each.dead_letters, -each.failures, each.fingerprint))
+        others = rows.exclude(pk__in=[each.pk for each in found]).values_list(*_COLUMNS, named=True)
+        recent = list(others.filter(last_seen_at__gt=Clock() - NEW_FOR)[:_RECENT_ERRORS])
+        retrying, _, is_exact = count_failing_jobs(open_caller_gateway(rows.db))
+        if older := retrying.keys() - {each.pk for each in (*found, *recent)}:
+            recent += others.filter(pk__in=older)[:_RECENT_ERRORS]
+        found += [each for each in recent if each.has_dead or retrying[each.pk]]
+        errors = [_to_error(each, Depth(retrying[each.pk], is_exact)) for each in found]
+    return sorted(errors, key=lambda each: (-each.dead_letters, -each.retrying.jobs, -each.failures, each.fingerprint))
 
 
 def _has_row(rows: QuerySet[Any, Any]) -> IsNull:
@@ -94,8 +90,8 @@ def _has_row(rows: QuerySet[Any, Any]) -> IsNull:
     return IsNull(Subquery(rows.values("pk")[:1]), False)
 
 
-def _to_error(row: Any) -> OpenError:
+def _to_error(row: Any, retrying: Depth) -> OpenError:
     """Prefer the counted number to the stored one. Limited staff have none, as they would read other tenants' rows."""
     counted: int = getattr(row, "counted_dead", 0)
     dead_letters = counted if 0 < counted < _COUNTED_DEAD_LETTERS else max(int(row.dead_count), counted, 1)
-    return OpenError._make((*row[:8], dead_letters if row.has_dead else 0))
+    return OpenError._make((*row[:8], dead_letters if row.has_dead else 0, retrying))

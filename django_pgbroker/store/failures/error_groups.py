@@ -1,12 +1,14 @@
 """Aggregate, mute, annotate and delete error groups. A group is all the errors with one fingerprint."""
 
 import json
+from collections import Counter
 from collections.abc import Collection
 from typing import NamedTuple
 
 from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import CallerGateway, Gateway, Params
+from django_pgbroker.tenancy import is_visible
 
 #: A group's sample traceback is replaced when it is this old.
 SAMPLE_SECONDS = 3_600.0
@@ -14,12 +16,40 @@ SAMPLE_SECONDS = 3_600.0
 #: How many times to search for deltas again after finding that some of their groups are locked.
 _MAX_SCANS = 5
 
+#: The limits of ``count_failing_jobs``. The dashboard searches for all errors at every refresh.
+_ALL_ERRORS_LIMITS = {"newest": 5_000, "inspected": 2_000}
+_ONE_ERROR_LIMITS = {"newest": 10_000, "inspected": 10_000}
+
 
 class MemberCounts(NamedTuple):
     """The number of tenants and job types that an error group affects."""
 
     tenants: int
     job_types: int
+
+
+class FailingJobs(NamedTuple):
+    """Unfinished jobs, by the error of their latest failed attempt. There may be more unless ``is_exact``.
+
+    Attributes:
+        by_member: By the tenant's name, the queue's ID and the job type's ID.
+    """
+
+    by_error: Counter[int]
+    by_member: Counter[tuple[str, int, int]]
+    is_exact: bool
+
+
+def count_failing_jobs(gateway: CallerGateway, fingerprint: int | None = None) -> FailingJobs:
+    """Count the unfinished jobs of one error, or for all errors those that are being retried."""
+    limits = _ALL_ERRORS_LIMITS if fingerprint is None else _ONE_ERROR_LIMITS
+    rows = gateway.fetch("count_failing_jobs", {"fingerprint": fingerprint, **limits})
+    found = FailingJobs(Counter(), Counter(), is_exact=rows[0][-1])
+    for error, tenant, queue_id, job_type_id, jobs, _ in rows:
+        if jobs and is_visible(tenant):
+            found.by_error[error] += jobs
+            found.by_member[tenant, queue_id, job_type_id] += jobs
+    return found
 
 
 def aggregate_error_deltas(gateway: Gateway | CallerGateway, batch: int) -> int:

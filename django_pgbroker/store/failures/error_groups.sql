@@ -219,6 +219,94 @@ cross join lateral (
 ) as counted;
 
 
+-- name: count_failing_jobs
+-- purpose: count the unfinished jobs by the error of their latest failed attempt
+-- params:  fingerprint bigint (null: every error, but only jobs that are being retried), newest bigint (jobs scanned by
+--          ID), inspected bigint (jobs whose executions are read)
+-- returns: fingerprint, tenant (its name), queue_id, job_type_id, jobs, whether all jobs were checked; without such jobs,
+--          one row that has only the last value
+-- index:   job_pkey, job_claim, job_due, error_group_pkey, error_group_seen, error_group_member_key, execution_pkey
+-- No index finds jobs by error. If there are too many to check, this also looks where retries gather: at the head of the
+-- recent errors' queues, and around the ID of each error's latest job, because jobs that are enqueued together tend to
+-- fail together. The job types take turns in the sample, so that a flood of one doesn't hide the others.
+-- A claim counts an attempt, and a redrive resets them.
+with newest as materialized (
+    select id, tenant_id, queue_id, job_type_id, state, attempt, created_at
+    from pgbroker.job
+    order by id desc
+    limit (select %(newest)s::bigint)
+),
+recent as materialized (
+    select fingerprint, last_job_id
+    from (
+        select fingerprint, last_job_id from pgbroker.error_group where fingerprint = %(fingerprint)s::bigint
+        union all
+        (
+            select fingerprint, last_job_id from pgbroker.error_group
+            where %(fingerprint)s::bigint is null
+            order by last_seen_at desc limit (select 100)
+        )
+    ) as wanted
+    where (select count(*) from newest) = %(newest)s::bigint
+),
+affected as materialized (
+    select queue_id
+    from recent
+    cross join lateral (
+        select queue_id, last_seen_at from pgbroker.error_group_member where fingerprint = recent.fingerprint limit 10
+    ) as member
+    group by queue_id
+    order by max(last_seen_at) desc
+    limit 10
+),
+seen as (
+    select * from newest
+    union
+    select head.* from affected cross join lateral (
+        (select id, tenant_id, queue_id, job_type_id, state, attempt, created_at from pgbroker.job
+            where queue_id = affected.queue_id and state = {{ job.pending }}
+            order by claim_order limit (select %(newest)s::bigint / 2 / count(*) from affected))
+        union all
+        (select id, tenant_id, queue_id, job_type_id, state, attempt, created_at from pgbroker.job
+            where queue_id = affected.queue_id and state = {{ job.scheduled }}
+            order by available_at limit (select %(newest)s::bigint / count(*) from affected))
+    ) as head
+    union
+    select near.* from recent cross join lateral (
+        (select id, tenant_id, queue_id, job_type_id, state, attempt, created_at from pgbroker.job
+            where id <= recent.last_job_id order by id desc limit (select %(newest)s::bigint / 4 / count(*) from recent))
+        union all
+        (select id, tenant_id, queue_id, job_type_id, state, attempt, created_at from pgbroker.job
+            where id > recent.last_job_id order by id limit (select %(newest)s::bigint / 4 / count(*) from recent))
+    ) as near
+),
+candidate as materialized (
+    select *, count(*) over () as total
+    from (select *, attempt > (state = {{ job.running }})::int as is_retry from seen) as judged
+    where is_retry or %(fingerprint)s::bigint is not null
+    order by is_retry desc, row_number() over (partition by is_retry, job_type_id order by md5(id::text))
+    limit %(inspected)s::bigint
+),
+counted as (
+    select failure.fingerprint, tenant_id, queue_id, job_type_id, count(*) as jobs
+    from candidate
+    cross join lateral (
+        select fingerprint from pgbroker.execution
+        where job_id = candidate.id and finished_at >= candidate.created_at and fingerprint is not null
+        order by lease_token desc
+        limit 1
+    ) as failure
+    where %(fingerprint)s::bigint is null or failure.fingerprint = %(fingerprint)s::bigint
+    group by 1, 2, 3, 4
+)
+select fingerprint, (select name from pgbroker.tenant where tenant.id = tenant_id), queue_id, job_type_id, jobs, is_exact
+from (
+    select (select count(*) from newest) < %(newest)s::bigint and coalesce(max(total), 0) <= %(inspected)s::bigint
+    from candidate
+) as search (is_exact)
+left join counted on true;
+
+
 -- name: mute_error
 -- purpose: mute an error group's alerts in the log, and write an audit entry
 -- params:  fingerprint bigint, target jsonb, actor, source text; reason text (or null)
