@@ -458,7 +458,6 @@ REDRIVE_GROUP = Action(
     parameters=(_KEEP_ATTEMPTS, _FORCE),
     title=_("Redrive %(target)s"), prompt=_("Are you sure you want to redrive %(target)s?"),
     consequence=_("Its dead, cancelled and expired jobs return to their queues, including those in nested groups."),
-    condition=lambda group: group.failed_count + group.cancelled_count + group.expired_count > 0,
     help="Return the dead, cancelled and expired jobs of a run group and its nested groups to their queues.",
     examples="daily-2026-11-30 --reason 'the bank is back' --yes",
 )

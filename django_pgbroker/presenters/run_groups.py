@@ -1,5 +1,6 @@
 """The page of a run group."""
 
+import re
 from collections.abc import Sequence
 from typing import Any
 
@@ -16,6 +17,7 @@ from django_pgbroker.presenters.values import (
     Field,
     Joined,
     Label,
+    Link,
     ListLink,
     Section,
     Table,
@@ -28,6 +30,9 @@ from django_pgbroker.presenters.values import (
     optional,
     without_repeats,
 )
+
+#: Matches the UUID in the name of an unnamed chain or group. Its first eight digits are usually unique.
+_UUID = re.compile(r"([0-9a-f]{8})(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
 def run_group_sections(detail: GroupDetail) -> list[Section]:
@@ -45,18 +50,23 @@ def run_group_sections(detail: GroupDetail) -> list[Section]:
         ListLink("job", {"run_group": group.pk}, _("View waiting and running jobs")),
         ListLink("archivedjob", {"run_group": group.pk}, _("View finished jobs")),
     ]
-    remark = limit_remark(unfinished, SHOWN_ROWS) if unfinished else _("There are no unfinished jobs.")
-    if not unfinished and _count_open_in_nested(detail):
-        remark = _("All unfinished jobs are in nested groups.")
+    remark = _describe_shown(unfinished, overview.counts.open)
+    if not (unfinished or _count_open_in_nested(detail)):
+        remark = _("There are no unfinished jobs.")
+    dead_remark = _describe_shown(dead, overview.counts.failed) if dead else ""
     return [
         Section(_("Run group"), _fields(detail)),
         Section(_("Timing"), times),
-        _members(_("Dead letters"), dead, limit_remark(dead, SHOWN_ROWS), "view_deadletter"),
-        _members(_("Unfinished jobs"), unfinished, joined(" ", [remark, Joined(" · ", lists)]), "view_job"),
+        _members(_("Dead letters"), dead, group, dead_remark, "view_deadletter"),
+        _members(_("Unfinished jobs"), unfinished, group, joined(" ", [remark, Joined(" · ", lists)]), "view_job"),
         _dependents(_("Callbacks"), detail.callbacks, detail),
         _dependents(_("Dependent jobs"), detail.waiting, detail),
         _nested(detail.nested),
     ]
+
+
+def shorten_group_name(name: str) -> str:
+    return _UUID.sub(r"\1…", name)
 
 
 def group_status(overview: GroupOverview) -> Joined:
@@ -94,16 +104,31 @@ def _fields(detail: GroupDetail) -> list[Field]:
     ]
 
 
-def _members(title: str, jobs: Sequence[Any], remark: Any, permission: str) -> Section:
+def _describe_shown(jobs: Sequence[Any], total: int) -> str:
+    if len(jobs) >= total:
+        return limit_remark(jobs, SHOWN_ROWS)
+    return _("Showing %(count)s of %(total)s.") % {"count": len(jobs), "total": format_count(total)}
+
+
+def _members(title: str, jobs: Sequence[Any], group: Any, remark: Any, permission: str) -> Section:
     rows = []
     errors = (error_excerpt(job.error_class, job.error_message) if job.state == JobState.DEAD else None for job in jobs)
     for job, error in zip(jobs, without_repeats(errors), strict=True):
         is_dead = job.state == JobState.DEAD
         link = job_link(job.pk, "deadletter" if is_dead else "job", is_id_column=True)
         common = (link, Badge(JobState(job.state).label), name(job.job_type.name), job.queue.name, job.created_at)
-        rows.append((*common, error, job.finished_at if is_dead else None, None if is_dead else job.available_at))
+        times = (job.finished_at, None) if is_dead else (None, job.available_at)
+        nested = None if job.run_group_id == group.pk else job.run_group
+        rows.append(
+            (
+                *common,
+                error,
+                *times,
+                nested and Link("rungroup", nested.pk, shorten_group_name(nested.name), nested.name),
+            )
+        )
     headings = (_("Job"), _("State"), _("Job type"), _("Queue"), _("Created"), _("Error"), _("Finished"), _("Due"))
-    table = Table(headings, rows, "job,state,type,queue,created,error,finished,due")
+    table = Table((*headings, _("Nested group")), rows, "job,state,type,queue,created,error,finished,due,nested_group")
     return Section(title, table=table, remark=remark, permission=permission)
 
 

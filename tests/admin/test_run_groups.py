@@ -14,7 +14,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState, OnFailure
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, RunGroup, RunGroupDelta
 from tests import factories
-from tests.admin.pages import detail_url, list_url, notices_in, sections_of
+from tests.admin.pages import detail_url, heading_of, list_url, notices_in, sections_of
 from tests.messages import mentions, numbers_in
 
 pytestmark = [pytest.mark.django_db, pytest.mark.slow, pytest.mark.oldest]
@@ -303,3 +303,15 @@ def test_generated_name_is_shortened_with_a_full_tooltip(operator: Client):
     assert f'<span title="{name}">chain:0b9d5e2c…</span>' in page
     assert "pgb-stack-dead" in page
     assert "0 of 1 completed, 1 dead" in page
+
+
+def test_groups_of_the_same_name_show_their_tenants(operator: Client, group):
+    other = factories.RunGroupFactory(name=group.name, tenant__name="acme", unsealed=True)
+    address = detail_url("rungroup", other.pk)
+    confirmation = operator.post(address.replace("change/", "cancel/")).text
+    sealed = operator.post(address.replace("change/", "seal/"), {"confirmed": "1"}, follow=True).text
+
+    assert "daily tenant acme" in page_text(read(operator, list_url("rungroup")))
+    assert all("acme" in heading_of(page) for page in (read(operator, address), confirmation))
+    assert "acme" in notices_in(sealed, "success")[0]
+    assert "tenant" not in heading_of(read(operator, detail_url("rungroup", group.pk)))

@@ -62,6 +62,7 @@ STATEMENTS = [
     ("count_group_members", {"ids": "{7,8}", "most": 5}, 20),
     ("count_group_jobs", {"ids": "{7,8}", "most": 5, "groups": 5}, 40),
     ("find_nested_groups", {"group_id": 1, "most": 20}, 120),
+    ("find_nested_members", {"group_id": 1, "groups": 20, "open": 5, "dead": 5}, 120),
     ("find_run_groups", {"id": 7, "name": "g7", "tenant": None}, 6),
     ("read_edges", {"ids": "{15001,15002,3}", "group_ids": "{7}", "most": 10, "total": None}, 80),
     ("sample_members", {"group_ids": "{7}", "per_end": 5, "most": 100}, 100),

@@ -1,10 +1,11 @@
 """The admin pages of run groups, with their progress, root cause and dependency graph."""
 
-import re
+from collections.abc import Iterator
 from typing import Any, ClassVar
 
 from django.contrib import admin
 from django.contrib.admin import SimpleListFilter
+from django.contrib.admin.views.main import SEARCH_VAR
 from django.db.models import Q
 from django.http import HttpRequest
 from django.utils.html import format_html
@@ -16,19 +17,20 @@ from django_pgbroker.admin.access import Viewer
 from django_pgbroker.admin.actions.base import ActionAdmin, with_actions
 from django_pgbroker.admin.audit_entry import audit_sections
 from django_pgbroker.admin.base import RestrictedColumns, Rows
-from django_pgbroker.admin.display import breakable, is_id, relative_time
+from django_pgbroker.admin.display import breakable, is_id, relative_time, under
 from django_pgbroker.admin.filters import BooleanFilter
-from django_pgbroker.admin.pagination import KeysetChangeList
+from django_pgbroker.admin.job_list.filters import TenantFilter
+from django_pgbroker.admin.pagination import KeysetChangeList, Window
 from django_pgbroker.domain.action_types import Action
+from django_pgbroker.domain.actions import REDRIVE_GROUP
+from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.workflows.dependency_states import GroupState
+from django_pgbroker.domain.workflows.group_counts import GroupCounts
 from django_pgbroker.models import Job, RunGroup
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.presenters.text import format_count, run_group_label
 from django_pgbroker.presenters.values import Section, job_link
-
-#: Matches the UUID in the name of an unnamed chain or group. Its first eight digits are usually unique.
-_UUID = re.compile(r"([0-9a-f]{8})(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
 class GroupStateFilter(SimpleListFilter):
@@ -71,8 +73,42 @@ class TopLevelFilter(BooleanFilter):
     labels = (gettext_lazy("top-level only"), gettext_lazy("nested only"))
 
 
+class ChainFilter(SimpleListFilter):
+    """Hides the groups that chains create for their steps, unless the user asks or searches for them."""
+
+    title = gettext_lazy("groups created by chains")
+    parameter_name = "chains"
+
+    def lookups(self, request: HttpRequest, model_admin: "admin.ModelAdmin[Any]") -> list[tuple[str, str]]:
+        return [("1", _("shown"))]
+
+    def choices(self, changelist: Any) -> Iterator[Any]:
+        default, *others = super().choices(changelist)
+        yield {**default, "display": _("hidden")}
+        yield from others
+
+    def queryset(self, request: HttpRequest, queryset: Rows) -> Rows:
+        return queryset if self.value() or request.GET.get(SEARCH_VAR) else queryset.filter(is_chain=False)
+
+
 class RunGroupChangeList(KeysetChangeList):
     """Loads the member counts for the whole page at once."""
+
+    _skips_chains = False
+
+    @property
+    def active_filters(self) -> dict[str, str]:
+        """Hiding chains is a filter without an index. Showing them is none."""
+        filters = super().active_filters
+        filters.pop(ChainFilter.parameter_name, None)
+        return filters | ({ChainFilter.parameter_name: "0"} if self._skips_chains else {})
+
+    def _find_window(self, from_position: Q, direction: str) -> Window:
+        """A page that has no chains to skip needs no window."""
+        if not self.params.get(ChainFilter.parameter_name):
+            ahead = self.root_queryset.filter(from_position).order_by("-pk" if direction == "lt" else "pk")
+            self._skips_chains = any(ahead.values_list("is_chain", flat=True)[: self.list_per_page + 1])
+        return super()._find_window(from_position, direction)
 
     def get_results(self, request: HttpRequest) -> None:
         from django_pgbroker.operations.workflows.group_overview import describe_groups
@@ -91,7 +127,7 @@ class RunGroupAdmin(RestrictedColumns, ActionAdmin):
     changelist_class = RunGroupChangeList
     list_display = ("title", "state_badge", "progress_bar", "culprit", "counted", "created")
     column_models = {"culprit": Job}
-    list_filter = (GroupStateFilter, TopLevelFilter, UnsealedFilter, OverdueFilter)
+    list_filter = (GroupStateFilter, TenantFilter, TopLevelFilter, ChainFilter, UnsealedFilter, OverdueFilter)
     note = gettext_lazy("Newest first. Counts are current, but a group's state may take a moment to update.")
     empty_note = gettext_lazy("There are no run groups. Create one in your code with run_group().")
 
@@ -116,15 +152,17 @@ class RunGroupAdmin(RestrictedColumns, ActionAdmin):
     @admin.display(description=gettext_lazy("name"))
     def title(self, group: Any) -> SafeString:
         """Shorten a UUID in the name, and indent a nested group."""
-        short = _UUID.sub(r"\1…", group.name)
+        from django_pgbroker.presenters.run_groups import shorten_group_name
+
+        short = shorten_group_name(group.name)
         name = breakable(short) if short == group.name else format_html('<span title="{}">{}</span>', group.name, short)
-        if group.parent is None:
-            return name
-        within = _("in run group %(name)s") % {"name": group.parent.name}
-        return format_html('<span class="pgb-quiet" title="{}">↳</span>\N{NO-BREAK SPACE}{}', within, name)
+        if group.parent is not None:
+            within = _("in run group %(name)s") % {"name": group.parent.name}
+            name = format_html('<span class="pgb-quiet" title="{}">↳</span>\N{NO-BREAK SPACE}{}', within, name)
+        return format_html("{}{}", name, under(_describe_tenant(group)))
 
     def describe_row(self, row: RunGroup) -> str:
-        return run_group_label(row.name)
+        return run_group_label(_qualified_name(row))
 
     def describe_row_briefly(self, row: RunGroup) -> str:
         return _("this run group")
@@ -132,18 +170,22 @@ class RunGroupAdmin(RestrictedColumns, ActionAdmin):
     def get_permission_scope(self, row: Any) -> dict[str, str]:
         return {"tenant": row.tenant.name}
 
+    def is_offered_for_one(self, request: HttpRequest, action: Action, row: Any) -> bool:
+        """A redrive includes nested groups, whose failures the row's own counters may not have."""
+        if not super().is_offered_for_one(request, action, row):
+            return False
+        return action is not REDRIVE_GROUP or _read_counts(row).finished > _read_counts(row).completed
+
     def get_confirmation_note(self, action: Action, row: Any) -> str:
         """Report the group's progress."""
-        from django_pgbroker.operations.workflows.group_overview import describe_groups
-
-        [overview] = describe_groups([row])
+        counts = _read_counts(row)
         return _("Members: %(summary)s. Unfinished: %(count)s.") % {
-            "summary": overview.counts.summary,
-            "count": format_count(overview.counts.open),
+            "summary": counts.summary,
+            "count": format_count(counts.open),
         }
 
     def get_heading(self, obj: RunGroup) -> str:
-        return _("Run group %(name)s") % {"name": obj.name}
+        return _("Run group %(name)s") % {"name": _qualified_name(obj)}
 
     @admin.display(description=gettext_lazy("state"))
     def state_badge(self, group: Any) -> str:
@@ -175,7 +217,24 @@ class RunGroupAdmin(RestrictedColumns, ActionAdmin):
         from django_pgbroker.presenters.run_groups import run_group_sections
 
         detail, viewer = read_group(obj), Viewer(self.admin_site, request)
-        sections = run_group_sections(detail)
+        obj.overview, sections = detail.overview, run_group_sections(detail)
         if detail.overview.counts.members and viewer.can_view(Job):
             sections.insert(1, graph_section(viewer, obj.pk))
         return sections + audit_sections(request, run_group=obj.pk)
+
+
+def _read_counts(group: Any) -> GroupCounts:
+    from django_pgbroker.operations.workflows.group_overview import describe_groups
+
+    if not hasattr(group, "overview"):
+        [group.overview] = describe_groups([group])
+    counts: GroupCounts = group.overview.counts
+    return counts
+
+
+def _describe_tenant(group: Any) -> str:
+    return "" if group.tenant.name == DEFAULT_TENANT else _("tenant %(name)s") % {"name": group.tenant.name}
+
+
+def _qualified_name(group: Any) -> str:
+    return f"{group.name} ({tenant})" if (tenant := _describe_tenant(group)) else str(group.name)

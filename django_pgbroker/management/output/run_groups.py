@@ -108,6 +108,7 @@ def _encode_member(job: Any) -> dict[str, Any]:
         "queue": job.queue.name,
         "created_at": job.created_at,
         "error": getattr(job, "error_message", None),
+        "group": job.run_group_id,
     }
 
 

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any
 
@@ -16,6 +16,7 @@ from django_pgbroker.domain.workflows.group_counts import GroupCounts, describe_
 from django_pgbroker.domain.workflows.group_filter import EVERY_GROUP, GroupFilter
 from django_pgbroker.models import ArchivedJob, Job, RunGroup
 from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.index_scan import has_id
 from django_pgbroker.models.managers import in_group
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page, read_page
@@ -34,6 +35,9 @@ MAX_COUNTED = 10_000
 
 #: The number of nested groups that one statement reads to count the jobs of a list of groups.
 MAX_NESTED_READ = 500_000
+
+#: The number of nested groups that are searched for a group's unfinished jobs and dead letters.
+_MAX_NESTED_SEARCHED = 10_000
 
 _COUNTING_POLICIES = (CompletionPolicy.ANY, CompletionPolicy.AT_LEAST, CompletionPolicy.SHARE)
 
@@ -101,8 +105,8 @@ class GroupDetail:
 
     Attributes:
         open_by_state: The number of live members in each state, among the first ``MAX_COUNTED``.
-        open_members: The newest ``Job`` rows.
-        dead_members: The newest dead letters, as ``ArchivedJob`` rows.
+        open_members: The newest ``Job`` rows, followed by those of nested groups.
+        dead_members: The newest dead letters, as ``ArchivedJob`` rows, followed by those of nested groups.
         nested: The nested groups, newest first.
         callbacks: The edges of jobs that wait for a specific outcome of the group.
         waiting: The edges of its other dependents.
@@ -159,17 +163,28 @@ def read_group(group: Any, using: str | None = None) -> GroupDetail:
     edges = queries.read_edges(gateway, (), [group.pk], SHOWN_ROWS)
     labels = queries.describe_jobs(gateway, [edge.job_id for edge in edges]) if edges else {}
     edges = [edge.with_job_state(labels) for edge in edges]
-    open_members = _read_members(Job.objects.using(database), group.pk)
+    live = _with_names(Job.objects.using(database))
+    dead = _with_names(ArchivedJob.objects.using(database).filter(state=JobState.DEAD))
+    dead = dead.defer("arguments", "headers", "result", "progress")
+    open_members, dead_members = _read_members(live, group.pk), _read_members(dead, group.pk)
+    open_by_state, counts = _count_open(gateway, group.pk, open_members), overview.counts
+    max_open = max(min(counts.open, SHOWN_ROWS) - len(open_members), 0)
+    max_dead = max(min(counts.failed, SHOWN_ROWS) - len(dead_members), 0)
+    if nested_overviews and (max_open or max_dead):
+        open_ids, dead_ids = queries.find_nested_members(
+            gateway, group.pk, _MAX_NESTED_SEARCHED, max_open=max_open, max_dead=max_dead
+        )
+        if counts.root_cause_id:  # It may lie beyond the groups that were searched.
+            dead_ids.append(counts.root_cause_id)
+        open_members += _read_nested_members(live, open_ids, group.pk)[:max_open]
+        dead_members += _read_nested_members(dead, dead_ids, group.pk)[:max_dead]
+    if dead_members and not counts.root_cause_id:  # None is stored if a completion policy tolerated the failure.
+        overview = replace(overview, counts=counts._replace(root_cause_id=min(job.pk for job in dead_members)))
     return GroupDetail(
         overview=overview,
-        open_by_state=_count_open(gateway, group.pk, open_members),
+        open_by_state=open_by_state,
         open_members=open_members,
-        dead_members=_read_members(
-            ArchivedJob.objects.using(database)
-            .filter(state=JobState.DEAD)
-            .defer("arguments", "headers", "result", "progress"),
-            group.pk,
-        ),
+        dead_members=dead_members,
         nested=tuple(nested_overviews),
         callbacks=tuple(edge for edge in edges if _is_callback(edge)),
         waiting=tuple(edge for edge in edges if not _is_callback(edge)),
@@ -209,9 +224,20 @@ def _with_overview_fields(groups: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
     return rows
 
 
+def _with_names(jobs: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
+    named: QuerySet[Any, Any] = jobs.select_related("queue", "job_type", "tenant").annotate(read_at=Clock())
+    return named
+
+
 def _read_members(jobs: QuerySet[Any, Any], group_id: int) -> tuple[Any, ...]:
-    named = jobs.select_related("queue", "job_type", "tenant").annotate(read_at=Clock())
-    return tuple(in_group(named, group_id).order_by("-run_group_id", "-pk")[:SHOWN_ROWS])
+    return tuple(in_group(jobs, group_id).order_by("-run_group_id", "-pk")[:SHOWN_ROWS])
+
+
+def _read_nested_members(jobs: QuerySet[Any, Any], ids: list[int], parent_id: int) -> tuple[Any, ...]:
+    """Return the jobs in order of their IDs. A root cause can be the parent's own member, or in no group."""
+    found = jobs.filter(has_id(ids)).order_by().prefetch_related("run_group") if ids else ()
+    nested = (job for job in found if job.run_group and job.run_group.parent_id and job.run_group_id != parent_id)
+    return tuple(sorted(nested, key=lambda job: job.pk))
 
 
 def _count_open(gateway: CallerGateway, group_id: int, shown: tuple[Any, ...]) -> dict[JobState, int]:

@@ -110,6 +110,15 @@ def find_live_members(gateway: CallerGateway, group_id: int) -> tuple[list[int],
     return running, waiting
 
 
+def find_nested_members(
+    gateway: CallerGateway, group_id: int, max_groups: int, *, max_open: int, max_dead: int
+) -> tuple[list[int], list[int]]:
+    """Return the IDs of some unfinished jobs and of some dead letters in a group's nested groups."""
+    params = {"group_id": group_id, "groups": max_groups, "open": max_open, "dead": max_dead}
+    [(unfinished, dead)] = gateway.fetch("find_nested_members", params)
+    return unfinished, dead
+
+
 def find_failed_members(
     gateway: CallerGateway, group_ids: Iterable[int], *, after: int, rows: int, finished_before: datetime | None = None
 ) -> FailedMembers:

@@ -300,6 +300,47 @@ cross join lateral (
 ) as member;
 
 
+-- name: find_nested_members
+-- purpose: find some unfinished jobs and dead letters in the groups that are nested in a run group, at any depth
+-- params:  group_id bigint, groups bigint (searched, newest first at each depth), open, dead bigint (jobs to find)
+-- returns: the IDs of the unfinished jobs, and those of the dead letters
+-- index:   run_group_parent, job_group, archived_job_dead_group
+-- The arrays and the two sort columns keep the planner off the primary keys, as in count_group_members.
+with recursive nested as (
+    select %(group_id)s::bigint as id
+    union all
+    select run_group.id
+    from nested
+    cross join lateral (
+        select id
+        from pgbroker.run_group
+        where run_group.parent_id is not null and run_group.parent_id = any (array[nested.id])
+        order by run_group.parent_id desc, run_group.id desc
+        limit %(groups)s::bigint
+    ) as run_group
+),
+few as materialized (
+    select id from nested offset 1 limit %(groups)s::bigint
+)
+select
+    array(
+        select member.id from few cross join lateral (
+            select id from pgbroker.job
+            where run_group_id is not null and run_group_id = any (array[few.id])
+            order by run_group_id desc, id desc limit %(open)s::bigint
+        ) as member
+        limit %(open)s::bigint
+    ),
+    array(
+        select member.id from few cross join lateral (
+            select id from pgbroker.archived_job
+            where state >= {{ job.dead }} and run_group_id is not null and run_group_id = any (array[few.id])
+            order by run_group_id desc, id desc limit %(dead)s::bigint
+        ) as member
+        limit %(dead)s::bigint
+    );
+
+
 -- name: find_failed_members
 -- purpose: find the dead, cancelled and expired jobs among the next finished members of run groups, taken in turn
 -- params:  group_ids bigint[], after bigint (an id in the first group), rows bigint (scanned), finished_before timestamptz
