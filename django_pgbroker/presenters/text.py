@@ -10,6 +10,7 @@ from django.utils.translation import ngettext_lazy, pgettext
 
 from django_pgbroker.domain.limits.declared import LimitValue
 from django_pgbroker.domain.limits.rules import LimitKind
+from django_pgbroker.domain.names import DEFAULT_TENANT
 
 if TYPE_CHECKING:
     from django_stubs_ext import StrOrPromise
@@ -46,6 +47,16 @@ def job_label(job_id: object) -> str:
 def run_group_label(name: object) -> str:
     """Return ``run group nightly``, given a name or an ID."""
     return _("run group %(name)s") % {"name": name}
+
+
+def tenant_label(tenant: str) -> str:
+    """Return ``tenant acme``, or nothing for the default tenant, which is the only one in most projects."""
+    return "" if tenant == DEFAULT_TENANT else _("tenant %(name)s") % {"name": tenant}
+
+
+def with_tenant(name: str, tenant: str) -> str:
+    """Return ``daily (tenant acme)`` for a name that is unique only within its tenant."""
+    return f"{name} ({label})" if (label := tenant_label(tenant)) else name
 
 
 def source_label(source: str) -> str:

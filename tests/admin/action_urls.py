@@ -16,7 +16,7 @@ APP = "django_pgbroker"
 
 #: Valid data for the schedule form.
 SCHEDULE: dict[str, Any] = {
-    "job": "shop.send_receipt", "arguments": '{"order_id": 7}', "cron": "0 9 * * *", "tz": "UTC",
+    "job": "shop.send_receipt", "argument.order_id": "7", "repeat": "cron", "cron": "0 9 * * *", "tz": "UTC",
     "missing": "next_valid", "repeated": "first", "day_rule": "either", "misfire": "run_once", "overlap": "allow",
 }  # fmt: skip
 

@@ -13,7 +13,7 @@ NEW = {**SCHEDULE, "name": "receipts", "tenant": "default", "is_enabled": "on", 
 CREATE = "create/"
 
 #: Clears the job fields, for a schedule that starts a run group.
-ONLY_GROUP = {"job": "", "arguments": ""}
+ONLY_GROUP = {"job": ""}
 
 GROUP = """{"jobs": {
     "load": {"job": "shop.send_receipt", "arguments": {"order_id": 1}},
@@ -21,7 +21,7 @@ GROUP = """{"jobs": {
 }}"""
 
 
-def send(browser: Client, path: str = CREATE, button: str = "confirmed", **changes: str) -> Any:
+def send(browser: Client, path: str = CREATE, button: str = "confirmed", **changes: Any) -> Any:
     """Submit the schedule form."""
     given = NEW | changes
     return browser.post(f"{list_url('schedule')}{path}", {**given, button: "1"}, follow=True)

@@ -77,7 +77,7 @@ def test_backfill_can_be_previewed_before_it_runs(operator: Client):
     address = f"{list_url('schedule')}{schedule.pk}/backfill/"
 
     looked = operator.post(address, {**given, "preview": "1"})
-    assert mentions(looked.context["words"], 3, "2026-03-28 07:00:00+01:00", "2026-03-30 07:00:00+02:00")
+    assert mentions(looked.context["words"], 3, "2026-03-28 06:00:00 UTC", "2026-03-30 05:00:00 UTC")
     assert b'name="confirmed"' in looked.content
     assert not ScheduleRun.objects.exists()
     assert mentions(notices_in(act(operator, schedule, "backfill", **given), "success"), 3)
@@ -89,17 +89,43 @@ def test_backfill_can_be_previewed_before_it_runs(operator: Client):
     assert AuditEntry.objects.get(action="schedule.backfill").count == 3
 
 
+@pytest.mark.parametrize(("change", "count"), [("range", 34), ("shifted", 3), ("occurrence", 2), ("arguments", 3)])
+def test_backfill_creates_nothing_but_what_its_preview_showed(operator: Client, change: str, count: int):
+    schedule = make()
+    address = f"{list_url('schedule')}{schedule.pk}/backfill/"
+    given = {"first": "2026-01-01", "last": "2026-01-04"}
+    given |= dict(operator.post(address, {**given, "preview": "1"}).context["hidden"])
+    if change == "occurrence":
+        factories.ScheduleRunFactory(schedule=schedule, scheduled_for=datetime(2026, 1, 2, 6, tzinfo=UTC))
+    elif change == "arguments":
+        Schedule.objects.update(definition=schedule.definition | {"arguments": {"order_id": 8}})
+    else:
+        given |= {"first": "2026-01-01" if change == "range" else "2026-02-01", "last": "2026-02-04"}
+
+    again = operator.post(address, {**given, "confirmed": "1"})
+
+    assert not Job.objects.exists()
+    assert mentions(notices_in(again.text, "warning"), "Nothing was changed")
+    assert f"Create {count} occurrences" in again.text
+    act(operator, schedule, "backfill", **given | dict(again.context["hidden"]))
+    assert Job.objects.count() == count
+
+
 @pytest.mark.parametrize(
     ("first", "last", "expected_text"),
     [
         ("2026-03-29 02:30", "2026-04-01", "Europe/Berlin"),
-        ("2026-03-01", "2026-02-01", "2026-01-31 23:00:00"),
-        ("2099-03-01", "2099-04-01", "2099-02-28 23:00:00"),
+        ("2026-03-01", "2026-02-01", "2026-02-01 00:00:00 CET"),
+        ("2099-03-01", "2099-04-01", "2099-03-01 00:00:00 CET"),
         ("2000-01-01", "2026-01-01", "1,000"),
+        ("0001-01-01", "9999-12-31", "1971"),
         ("yesterday", "2026-01-01", "2026-05-05 12:00"),
     ],
 )
-def test_a_range_that_cannot_be_backfilled_is_refused(operator: Client, first: str, last: str, expected_text: str):
+def test_a_range_that_cannot_be_backfilled_is_refused(
+    operator: Client, settings: Any, first: str, last: str, expected_text: str
+):
+    settings.TIME_ZONE = "Europe/Berlin"
     sent = {"confirmed": "1", "first": first, "last": last}
     form = operator.post(f"{list_url('schedule')}{make().pk}/backfill/", sent).context["form"]
     assert expected_text in form.errors.as_text()

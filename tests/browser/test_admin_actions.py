@@ -159,22 +159,30 @@ def test_schedule_is_previewed_and_then_created(page: Page):
     press(page, "create")
     field(page, "name").fill("receipts")
     field(page, "job").select_option("shop.print_receipt")
-    field(page, "arguments").fill('{"order_id": 7, "express": true, "copies": [1]}')
+    page.get_by_role("button", name="Show its arguments").click()
+    field(page, "argument.order_id").fill("7")
+    field(page, "argument.copies").fill("[1]")
     field(page, "tz").fill("Europe/Berlin")
+    expect(field(page, "cron")).to_be_hidden()
+    page.get_by_label("On a cron expression").check()
+    expect(field(page, "time")).to_be_hidden()
     field(page, "cron").fill("61 2 * * *")
-    page.locator("button[name=preview]").click()
+    page.get_by_role("button", name="Preview").click()
     expect(page.locator("p.pgb-error", has_text="61")).to_be_visible()
-    field(page, "cron").fill("30 2 * * *")
+    page.get_by_label("On days of the week").check()
+    page.get_by_label("Sunday").check()
+    field(page, "time").fill("02:30")
     page.locator("details:has([name=expires]) summary").click()
     field(page, "expires").fill("2 h")
-    field(page, "cron").press("Enter")  # Enter previews, so nothing is saved by accident.
+    field(page, "expires").press("Enter")  # Enter previews, so nothing is saved by accident.
     expect(page.locator("#preview")).to_contain_text("02:30")
     expect(page.locator("#preview")).to_be_in_viewport()
     assert not Schedule.objects.exists()
     confirm(page)
     expect_message(page, "receipts")
 
-    assert Schedule.objects.get().definition["expires"] == 7_200
+    stored = Schedule.objects.get().definition
+    assert (stored["cron"], stored["expires"], stored["arguments"]["order_id"]) == ("30 2 * * sun", 7_200, 7)
 
 
 @pytest.mark.usefixtures("receipts")

@@ -50,7 +50,7 @@ def test_inputs_and_badges_follow_the_chosen_mode(page: Page, chosen, system):
     assert (brightness(page.locator(".pgb-badge").first, "backgroundColor") > 0.5) == (chosen == "light")
     page.locator(".pgb-tools .pgb-button").first.click()
     page.wait_for_url("**/create/")
-    fields = page.locator(".pgb-field :is(input:not([type=checkbox]), select, textarea):visible")
+    fields = page.locator(".pgb-field :is(input:not([type=checkbox], [type=radio]), select, textarea):visible")
     expect(fields.first).to_be_visible()
     for field in fields.all():
         expect(field).to_have_css("border-top-width", "1px")

@@ -151,7 +151,7 @@ def test_a_schedules_form_leaves_out_large_arguments(operator):
 
     page = operator.post(url)
     values = {each.name: each.value() for each in page.context["form"] if each.value() is not None}
-    response = operator.post(url, values | {"every": "2m", "confirmed": "1"})
+    response = operator.post(url, values | {"every": "2", "argument.order_id": "8", "confirmed": "1"})
 
     assert len(page.content) < MAX_PAGE_BYTES
     assert response.status_code == 302, response.context["form"].errors

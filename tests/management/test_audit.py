@@ -76,7 +76,7 @@ def test_time_filters_accept_a_duration_or_an_aware_datetime():
     assert ids("--since", (now - timedelta(hours=4)).isoformat(), "--until", "1min") == [new.pk, old.pk]
 
 
-@pytest.mark.parametrize("when", ["2 hours", "2026-11-30T08:00", "yesterday", "99999999999d", "999999999w"])
+@pytest.mark.parametrize("when", ["2 fortnights", "2026-11-30T08:00", "yesterday", "99999999999d", "999999999w"])
 def test_invalid_time_is_rejected(when):
     ran = run("pgbroker_audit", "--since", when)
 

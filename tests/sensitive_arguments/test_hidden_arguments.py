@@ -350,7 +350,7 @@ def test_the_schedule_form_keeps_the_values(admin_client, seen):
     arguments = {"config": {"host": "old", "password": MARKER}, "token": MARKER}
     pk = broker.create_schedule("nightly", {"job": "shop.mail", "arguments": arguments, "every": 86400}, actor="ops")
     form = form_of(admin_client, page := f"{ADMIN}schedule/{pk}/edit/")
-    form["arguments"] = form["arguments"].replace("old", "new")
+    form["argument.config"] = form["argument.config"].replace("old", "new")
 
     assert admin_client.post(page, {**form, **SUBMIT}).status_code == 302
     broker.run_schedule_now("nightly", actor="ops")

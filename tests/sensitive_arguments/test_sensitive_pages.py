@@ -55,11 +55,11 @@ def test_displays(declare, client, stored_as):
         *(f"{each}change/" for each in jobs),
     ]
     shown = {page: client.get(ADMIN + page).text for page in pages}
-    shown["form"] = client.post(f"{ADMIN}schedule/{schedule}/edit/").text
     for flags in ([], ["--json"]):
         shown |= {f"{pk}{flags}": command("jobs", "show", pk, *flags) for pk in (live, large, edited, dead)}
         shown[f"schedule{flags}"] = command("schedules", "show", "nightly", *flags)
     assert [name for name, text in shown.items() if "[redacted]" not in text] == []
+    shown["form"] = client.post(f"{ADMIN}schedule/{schedule}/edit/").text
     shown |= {
         each + form: client.post(ADMIN + each + form).text for each in jobs for form in ("edit/", "clone/", "reveal/")
     }
@@ -90,6 +90,10 @@ def test_schedule_form(declare, client, seen, no_leaks):
     page = f"{ADMIN}schedule/{create_schedule('nightly', SCHEDULE, actor='ops')}/edit/"
     form = {field.name: field.value() for field in client.post(page).context["form"] if field.value()}
     assert client.post(page, {**form, **SUBMIT, "priority": "5"}).status_code == 302
+    previewed = client.post(page, {**form, "argument.card": MARKER, "preview": "1"})
+    assert MARKER not in previewed.text
+    assert list(previewed.context["form"].errors) == ["argument.card"]
+    assert client.post(page, {**form, **SUBMIT, "argument.order": "2"}).status_code == 302
     run_schedule_now("nightly", actor="ops")
     run_jobs()
     assert seen == [CARD]

@@ -112,9 +112,9 @@ def test_each_command_converts_or_refuses(broker_database, taking, settings, way
 def test_the_schedule_form_refuses_invalid_text(broker_database, taking, admin_client):
     form = {"name": "daily", "job": taking(date).name, "cron": "0 0 * * *", "tz": "UTC", "confirmed": "1"}
 
-    response = admin_client.post(f"{list_url('schedule')}create/", {**form, "arguments": '{"value": "31/01/2024"}'})
+    response = admin_client.post(f"{list_url('schedule')}create/", {**form, "argument.value": "31/01/2024"})
 
-    assert "31/01/2024" in str(response.context["form"].errors)
+    assert "argument.value" in response.context["form"].errors
 
 
 def test_a_stored_schedule_with_invalid_text_still_runs(broker_database, taking):

@@ -1,24 +1,34 @@
 """The fields and fieldsets of the schedule form, and the parsing of durations and times in them."""
 
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Any
 
 from django import forms
+from django.utils.dates import WEEKDAYS as WEEKDAY_LABELS
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
-from django_pgbroker.admin.actions.forms import ReasonForm
+from django_pgbroker.admin.job_forms import ArgumentsForm
+from django_pgbroker.admin.schedules.timing import Repeat
+from django_pgbroker.domain.durations import parse_seconds
 from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.cron import DayRule
-from django_pgbroker.domain.schedules.misfire import MAX_GRACE, MAX_WINDOW, MIN_GRACE, MisfirePolicy
-from django_pgbroker.domain.schedules.recurrence import MAX_INTERVAL, MAX_JITTER, MAX_LISTED, MIN_INTERVAL
+from django_pgbroker.domain.schedules.misfire import (
+    DEFAULT_CATCH_UP_COUNT,
+    DEFAULT_GRACE,
+    MAX_GRACE,
+    MAX_WINDOW,
+    MIN_GRACE,
+    MisfirePolicy,
+)
+from django_pgbroker.domain.schedules.recurrence import MAX_JITTER, MAX_LISTED
+from django_pgbroker.domain.schedules.simple_cron import LAST_DAY, MONTH_DAYS, WEEKDAYS
 from django_pgbroker.domain.schedules.spec import Overlap
 from django_pgbroker.domain.schedules.targets import MAX_ATTEMPTS, MAX_JOB_SECONDS
 from django_pgbroker.domain.schedules.time_zones import find_zone
-from django_pgbroker.domain.schedules.wall_time import FIRST_YEAR, LAST_YEAR, MissingTime, RepeatedTime, resolve
+from django_pgbroker.domain.schedules.wall_time import FIRST_YEAR, LAST_YEAR, MissingTime, RepeatedTime
 from django_pgbroker.domain.validation import MAX_TEXT_LENGTH
 from django_pgbroker.presenters.text import Text
 
@@ -46,12 +56,22 @@ OVERLAPS = {
     Overlap.QUEUE_BEHIND: _("Wait for the previous run"),
     Overlap.CANCEL_PREVIOUS: _("Cancel the previous run and wait for it to stop"),
 }
-
+REPEATS = {
+    Repeat.WEEKLY: _("On days of the week"),
+    Repeat.MONTHLY: _("Once a month"),
+    Repeat.INTERVAL: _("At an interval"),
+    Repeat.ONCE: _("Only once"),
+    Repeat.CRON: _("On a cron expression"),
+}
+INTERVAL_UNITS = {
+    "seconds": _("seconds"),
+    "minutes": _("minutes"),
+    "hours": _("hours"),
+    "days": _("days"),
+    "weeks": _("weeks"),
+}
 
 _UNITS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
-_ACCEPTED_UNITS = {"": 1, "m": 60, "w": 604_800, **_UNITS}
-_PART = re.compile(r"(\d{1,9})\s*([a-z]*)")
-_DURATION = re.compile(rf"(?:{_PART.pattern}\s*)+")
 
 #: The ID of the ``<datalist>`` of time zones.
 ZONES_ID = "pgb-zones"
@@ -72,33 +92,32 @@ class DurationField(forms.CharField):
         text = super().clean(value)
         if not text:
             return None
-        seconds = parse_duration(text)
-        if not self.shortest <= timedelta(seconds=seconds) <= self.longest:
-            bounds = {"shortest": format_duration(self.shortest), "longest": format_duration(self.longest)}
-            raise forms.ValidationError(gettext("Enter a duration from %(shortest)s to %(longest)s.") % bounds)
+        seconds = parse_seconds(f"{text} s" if text.isdecimal() else text.lower())
+        if seconds is None:
+            raise forms.ValidationError(gettext("Enter a valid duration, such as 90 s, 15 min, 6 h or 1 d."))
+        check_duration(seconds, self.shortest, self.longest)
         return seconds
 
 
-def parse_duration(text: str) -> int:
-    """Parse a duration to seconds, or raise ``ValidationError``."""
-    lowered = text.strip().lower()
-    parts = _PART.findall(lowered) if _DURATION.fullmatch(lowered) else []
-    if not parts or any(unit not in _ACCEPTED_UNITS for _number, unit in parts):
-        raise forms.ValidationError(gettext("Enter a valid duration, such as 90 s, 15 min, 6 h or 1 d."))
-    return sum(int(number) * _ACCEPTED_UNITS[unit] for number, unit in parts)
+def check_duration(seconds: int, shortest: timedelta, longest: timedelta) -> None:
+    """Raise ``ValidationError`` unless the duration is within these bounds."""
+    lowest, highest = shortest.total_seconds(), longest.total_seconds()
+    if not lowest <= seconds <= highest:
+        bounds = {"shortest": format_duration(lowest), "longest": format_duration(highest)}
+        raise forms.ValidationError(gettext("Enter a duration from %(shortest)s to %(longest)s.") % bounds)
 
 
-def format_duration(duration: timedelta) -> str:
+def format_duration(seconds: float) -> str:
     """Format a duration without rounding, so that it parses to the same value: ``1 d 6 h``."""
-    parts, seconds = [], int(duration.total_seconds())
+    parts, rest = [], int(seconds)
     for unit, size in _UNITS.items():
-        number, seconds = divmod(seconds, size)
+        number, rest = divmod(rest, size)
         if number:
             parts.append(f"{number} {unit}")
     return " ".join(parts) or "0 s"
 
 
-def parse_time(text: str, zone: str) -> datetime:
+def parse_time(text: str, zone: tzinfo) -> datetime:
     """Parse a time to UTC. Without an offset it is in ``zone``, and must be neither missing nor ambiguous there."""
     try:
         found = datetime.fromisoformat(text.strip())
@@ -110,24 +129,27 @@ def parse_time(text: str, zone: str) -> datetime:
         )
     if found.utcoffset() is not None:
         return found.astimezone(UTC)
-    times = resolve(found, zone, MissingTime.SKIP, RepeatedTime.BOTH)
-    if not times:
+    first, second = (found.replace(tzinfo=zone, fold=fold).astimezone(UTC) for fold in (0, 1))
+    if first > second:
         message = gettext("This time does not exist in %(zone)s because of a clock change. Enter another time.")
         raise forms.ValidationError(message % {"zone": zone})
-    if len(times) > 1:
-        first, second = (format_time(each, zone) for each in times)
+    if first < second:
         message = gettext("This time occurs twice in %(zone)s. Enter %(first)s or %(second)s.")
-        raise forms.ValidationError(message % {"zone": zone, "first": first, "second": second})
-    return times[0]
+        raise forms.ValidationError(
+            message % {"zone": zone, "first": first.astimezone(zone), "second": second.astimezone(zone)}
+        )
+    return first
 
 
 def format_time(when: datetime, zone: str) -> str:
-    """Format a time in ``zone`` with its offset, or in UTC if that zone no longer exists."""
+    """Format a time for ``parse_time()``, in ``zone``. The offset is left out if the time is clear without it."""
     try:
         local = when.astimezone(find_zone(zone))
     except InvalidSchedule:
-        local = when.astimezone(UTC)
-    return local.isoformat(sep=" ")
+        return when.astimezone(UTC).isoformat(sep=" ")
+    is_ambiguous = local.replace(fold=0).utcoffset() != local.replace(fold=1).utcoffset()
+    shown = local if is_ambiguous else local.replace(tzinfo=None)
+    return shown.isoformat(sep=" ", timespec="auto" if local.second or local.microsecond else "minutes")
 
 
 @dataclass(frozen=True)
@@ -137,7 +159,7 @@ class Fieldset:
     Args:
         hint: A sentence below the heading.
         may_fold: Whether the fieldset is collapsible.
-        is_folded: Whether it starts collapsed. It never does if a field has a value or an error.
+        is_folded: Whether it starts collapsed. It never does if a field has an error or differs from its default.
         has_columns: Whether its fields are placed side by side when there is room.
     """
 
@@ -149,10 +171,14 @@ class Fieldset:
     has_columns: bool = False
 
 
+#: In a fieldset, stands for the fields of the job type's arguments.
+ARGUMENTS = "arguments"
+
 #: For each fieldset: the title, the field names, the hint, whether it is collapsible and whether it has columns.
 FIELDSETS: tuple[tuple[Text, tuple[str, ...], Text, bool, bool], ...] = (
     (_("Schedule"), ("name", "tenant"), "", False, True),
-    (_("Job"), ("job", "arguments"), "", False, False),
+    (_("Job"), ("job", ARGUMENTS), "", False, False),
+    (_("Timing"), ("repeat", "weekdays", "month_day", "time", "every", "unit", "at", "cron", "tz"), "", False, True),
     (
         _("Job options"),
         ("queue", "priority", "max_attempts", "timeout", "expires", "deadline"),
@@ -162,17 +188,10 @@ FIELDSETS: tuple[tuple[Text, tuple[str, ...], Text, bool, bool], ...] = (
     ),
     (_("Run group (instead of a job)"), ("run_group",), "", True, False),
     (
-        _("Timing"),
-        ("cron", "tz", "every", "at"),
-        _("Enter a time zone and one of: a cron expression, an interval or a single run time."),
-        False,
-        True,
-    ),
-    (
         _("Daylight saving time"),
         ("missing", "repeated"),
-        _("These settings apply to cron expressions, unless the hour field is * or */n."),
-        False,
+        _("These settings apply to a time of day, and to cron expressions unless the hour field is * or */n."),
+        True,
         True,
     ),
     (_("Advanced"), ("start", "end", "anchor", "jitter", "day_rule", "has_seconds"), "", True, True),
@@ -180,7 +199,7 @@ FIELDSETS: tuple[tuple[Text, tuple[str, ...], Text, bool, bool], ...] = (
         _("Missed occurrences"),
         ("misfire", "grace", "catch_up_count", "catch_up_window"),
         _("An occurrence is missed if no scheduler creates it within the grace period."),
-        False,
+        True,
         True,
     ),
     (_("Overlap"), ("overlap",), "", False, False),
@@ -188,8 +207,9 @@ FIELDSETS: tuple[tuple[Text, tuple[str, ...], Text, bool, bool], ...] = (
 )
 
 
-def _choice_field(labels: Mapping[Any, Text], label: Text) -> forms.ChoiceField:
-    return forms.ChoiceField(choices=[(str(each), text) for each, text in labels.items()], label=label)
+def _choice_field(labels: Mapping[Any, Text], label: Text, **options: Any) -> forms.ChoiceField:
+    choices = [(str(each), text) for each, text in labels.items()]
+    return forms.ChoiceField(choices=choices, label=label, **{"initial": choices[0][0], **options})
 
 
 def _code_field(rows: int, hint: Text, label: Text) -> forms.CharField:
@@ -197,20 +217,17 @@ def _code_field(rows: int, hint: Text, label: Text) -> forms.CharField:
     return forms.CharField(required=False, strip=True, widget=widget, label=label, help_text=hint)
 
 
-def _time_field(label: Text, hint: Text) -> forms.CharField:
+def _time_field(label: Text, hint: Text, *, required: bool = False) -> forms.CharField:
     widget = forms.TextInput(attrs={"autocomplete": "off", "placeholder": "2026-05-05 12:00"})
-    return forms.CharField(required=False, widget=widget, label=label, max_length=60, help_text=hint)
+    return forms.CharField(required=required, widget=widget, label=label, max_length=60, help_text=hint)
 
 
-class ScheduleFields(ReasonForm):
-    """The fields of a schedule definition, named after the options of ``read_schedule()``."""
+class ScheduleFields(ArgumentsForm):
+    """The fields of a schedule definition. Most are named after the options of ``read_schedule()``."""
 
     name = forms.CharField(max_length=200, label=_("Name"), help_text=_("Must be unique within the tenant."))
     tenant = forms.ChoiceField(label=_("Tenant"))
     job = forms.ChoiceField(required=False, label=_("Job type"))
-    arguments = _code_field(
-        3, _('A JSON object, such as {"order_id": 7}. Leave blank for no arguments.'), _("Arguments")
-    )
     queue = forms.ChoiceField(required=False, label=_("Queue"))
     priority = forms.CharField(
         required=False, max_length=60, label=_("Priority"), help_text=_("From -100 to 100, or a named level.")
@@ -242,8 +259,18 @@ class ScheduleFields(ReasonForm):
         ),
         _("Template"),
     )
+    repeat = _choice_field(REPEATS, _("Run"), widget=forms.RadioSelect)
+    weekdays = forms.MultipleChoiceField(
+        choices=[(day, WEEKDAY_LABELS[number]) for number, day in enumerate(WEEKDAYS)],
+        label=_("Days"),
+        widget=forms.CheckboxSelectMultiple,
+        error_messages={"required": _("Select at least one day.")},
+    )
+    month_day = _choice_field({day: day for day in MONTH_DAYS} | {LAST_DAY: _("Last day")}, _("Day of the month"))
+    time = forms.TimeField(
+        label=_("Time"), input_formats=["%H:%M"], widget=forms.TimeInput(attrs={"type": "time"}, format="%H:%M")
+    )
     cron = forms.CharField(
-        required=False,
         max_length=MAX_TEXT_LENGTH,
         label=_("Cron expression"),
         widget=forms.TextInput(attrs={"autocomplete": "off", "spellcheck": "false", "class": "pgb-code"}),
@@ -255,13 +282,13 @@ class ScheduleFields(ReasonForm):
         widget=forms.TextInput(attrs={"autocomplete": "off", "spellcheck": "false", "list": ZONES_ID}),
         help_text=_("A time zone name, such as Europe/Berlin or UTC."),
     )
-    every = DurationField(
-        MIN_INTERVAL,
-        MAX_INTERVAL,
-        label=_("Interval"),
-        help_text=_("A duration, such as 90 s, 15 min, 6 h or 1 d."),
+    every = forms.IntegerField(
+        min_value=1,
+        label=_("Every"),
+        help_text=_("This is elapsed time. For a fixed time of day, choose days of the week instead."),
     )
-    at = _time_field(_("Run once at"), _("In the schedule's time zone."))
+    unit = _choice_field(INTERVAL_UNITS, _("Unit"), initial="hours")
+    at = _time_field(_("Date and time"), _("In the schedule's time zone."), required=True)
     missing = _choice_field(MISSING, _("If the time is skipped"))
     repeated = _choice_field(REPEATED, _("If the time occurs twice"))
     start = _time_field(_("Start"), _("The schedule does not run before this time."))
@@ -282,6 +309,7 @@ class ScheduleFields(ReasonForm):
     grace = DurationField(
         MIN_GRACE,
         MAX_GRACE,
+        initial=format_duration(DEFAULT_GRACE.total_seconds()),
         label=_("Grace period"),
         help_text=_("How late an occurrence can be and still count as on time."),
     )
@@ -289,6 +317,7 @@ class ScheduleFields(ReasonForm):
         required=False,
         min_value=1,
         max_value=MAX_LISTED,
+        initial=DEFAULT_CATCH_UP_COUNT,
         label=_("Catch-up limit"),
         help_text=_("The maximum number of missed occurrences to run."),
     )

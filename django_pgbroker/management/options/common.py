@@ -1,11 +1,11 @@
 """Options for durations, times, IDs, fingerprints and pagination."""
 
-import re
 from argparse import ArgumentTypeError
 from datetime import datetime, timedelta
 
 from django.core.management.base import CommandParser, OutputWrapper
 
+from django_pgbroker.domain.durations import parse_seconds
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.validation import (
     MAX_DELAY,
@@ -18,18 +18,14 @@ from django_pgbroker.domain.validation import (
 from django_pgbroker.operations.pages import MAX_ROWS, Page
 from django_pgbroker.operations.queries.lookups import read_clock
 
-_DURATION = re.compile(r"(\d{1,9})(s|min|m|h|d|w)")
-_UNITS = {"s": 1, "m": 60, "min": 60, "h": 3_600, "d": 86_400, "w": 604_800}
-
 DURATION_HELP = "such as 90s, 15min, 2h or 7d"
 TIME_HELP = "a time (2026-11-30T08:00+01:00, 2026-11-30T07:00Z) or a duration (2h)"
 
 
 def parse_duration(text: str) -> timedelta:
     """Parse an option that is a duration of up to 100 years."""
-    found = _DURATION.fullmatch(text.strip())
-    seconds = int(found[1]) * _UNITS[found[2]] if found else -1
-    if not 0 <= seconds <= MAX_DELAY.total_seconds():
+    seconds = parse_seconds(text)
+    if seconds is None or seconds > MAX_DELAY.total_seconds():
         raise ArgumentTypeError(
             f"{text!r} is not a valid duration. Use a number and a unit, {DURATION_HELP}, up to 100 years."
         )
@@ -38,7 +34,7 @@ def parse_duration(text: str) -> timedelta:
 
 def parse_time_or_duration(text: str) -> datetime | timedelta:
     """Parse an option that is a time with a time zone, or a duration before or after now."""
-    if _DURATION.fullmatch(text.strip()):
+    if parse_seconds(text) is not None:
         return parse_duration(text)
     try:
         value = ProjectTime.localize(datetime.fromisoformat(text.strip()))

@@ -58,6 +58,15 @@ def locking_schedule(  # noqa: PLR0917
 
 
 @contextmanager
+def holding_definition(
+    action: Action, schedule_id: int, *, actor: ActorLike, reason: str | None, source: str
+) -> Iterator[Any]:
+    """Lock a schedule for the block, and yield its definition. The block can compare it with a page, and then act."""
+    with locking_schedule(action, schedule_id, actor, reason, source, None, None) as (_, locked):
+        yield json.loads(locked.definition)
+
+
+@contextmanager
 def wrapping_errors(action: Action) -> Iterator[None]:
     """Convert database errors to a ``BrokerDatabaseError`` that names the action.
 
