@@ -18,7 +18,7 @@ from django_pgbroker.domain.errors import InvalidPayload
 UNKNOWN = "…"
 
 #: A longer text isn't decoded.
-_MAX_JSON_LENGTH = 256 * 1024
+MAX_JSON_LENGTH = 256 * 1024
 _MAX_REPR_LENGTH = 4_000
 _MAX_MEMBERS = 5
 
@@ -74,7 +74,7 @@ class StoredTask:
     @cached_property
     def _parts(self) -> tuple[Any, Any, Mapping[str, Any]]:
         is_json = self.headers and not self.envelope.get("is_base64")
-        if is_json and isinstance(self.body, str) and len(self.body) <= _MAX_JSON_LENGTH:
+        if is_json and isinstance(self.body, str) and len(self.body) <= MAX_JSON_LENGTH:
             with suppress(InvalidPayload):
                 return decode_body(self.envelope, self.body)
         return None, None, {}
@@ -88,7 +88,7 @@ class StoredTask:
 
 
 def _decode(text: object) -> Any:
-    if isinstance(text, str) and len(text) <= _MAX_JSON_LENGTH:
+    if isinstance(text, str) and len(text) <= MAX_JSON_LENGTH:
         with suppress(ValueError, RecursionError):
             return load_json(text)
     return None

@@ -50,13 +50,21 @@ class Term(NamedTuple):
     @property
     def json_path(self) -> str:
         """A SQL/JSON path predicate for arguments that have this value under the key, or else contain it anywhere."""
+        if not self.key:
+            return f"exists($.** ? ({self._test}))"
+        return " || ".join(f"exists({_write_path(path)} ? ({self._test}))" for path in argument_paths(self.key))
+
+    @property
+    def value_path(self) -> str:
+        """The predicate for a single value, whatever its key."""
+        return f"exists($ ? ({self._test}))"
+
+    @property
+    def _test(self) -> str:
         tests = _value_tests(self.value if self.job_id is None else self.value.removeprefix("#"))
         if not self.key and self.value:
             tests.append(f'@ like_regex {_quote(self.value)} flag "iq"')
-        test = " || ".join(tests)
-        if not self.key:
-            return f"exists($.** ? ({test}))"
-        return " || ".join(f"exists({_write_path(path)} ? ({test}))" for path in argument_paths(self.key))
+        return " || ".join(tests)
 
 
 def parse_search(text: str) -> list[Term]:

@@ -261,7 +261,7 @@ def test_a_later_step_hides_its_arguments(app, charge, admin_client, send):
 def test_a_later_step_without_a_repr_is_public(app, charge):
     chain(charge.s("alice", 1), charge.si("bob", MARKER)).delay()
 
-    assert search(MARKER) == {Job.objects.get().pk}
+    assert MARKER in show(Job.objects.get().pk)["body"]
 
 
 @pytest.mark.parametrize("reprs", [MASKED, {}])

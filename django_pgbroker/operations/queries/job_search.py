@@ -25,6 +25,7 @@ from django.db.models.functions import Coalesce, Concat
 from django.db.models.lookups import IContains, In, IsNull
 from psycopg.errors import UntranslatableCharacter
 
+from django_pgbroker.domain.internal_headers import CELERY_HEADER
 from django_pgbroker.domain.job_search import Term
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, TYPES_KEY
 from django_pgbroker.models import Execution, JobPayload, JobTag, JobType, Queue
@@ -38,6 +39,9 @@ type Rows = QuerySet[Any, Any]
 
 NEVER = Q(Value(False))
 
+#: A shorter text, such as an order's number, is in the random IDs of some Celery tasks by chance.
+_MIN_TASK_ID = 8
+
 
 def has_row(rows: Rows) -> Q:
     return Q(IsNull(Subquery(rows.values("job_id")[:1]), False))
@@ -50,7 +54,16 @@ def has_tag(tag: str) -> Q:
 def has_part_of_tag(text: str) -> Q:
     """Match tags that contain the text. If it is a whole tag, ``order:42`` must not also find ``order:421``."""
     is_whole_tag = Exists(JobTag.objects.filter(tag=text))
-    return ~Q(is_whole_tag) & has_row(JobTag.objects.filter(tag__icontains=text, job_id=OuterRef("pk")))
+    tags = JobTag.objects.filter(tag__icontains=text, job_id=OuterRef("pk"))
+    return ~Q(is_whole_tag) & has_row(tags.exclude(tag__startswith="celery:") if len(text) < _MIN_TASK_ID else tags)
+
+
+def _has_part_of_correlation_id(text: str) -> Q:
+    """A Celery task's correlation ID is the ID of its root task."""
+    condition = Q(correlation_id__icontains=text)
+    if len(text) < _MIN_TASK_ID:
+        condition &= Q(correlation_id=text) | Q(headers__isnull=True) | ~Q(headers__has_key=CELERY_HEADER)
+    return condition
 
 
 def searchable_arguments(is_live: bool) -> Func:
@@ -174,7 +187,7 @@ class JobSearch:
         match term.field:
             case "":
                 queues = Queue.objects.using(None).filter(name__iexact=term.value.removeprefix("queue:"))
-                in_text = in_payload(Q(correlation_id__icontains=term.value) | in_arguments) | in_error(term.value)
+                in_text = in_payload(_has_part_of_correlation_id(term.value) | in_arguments) | in_error(term.value)
                 return has_id | has_type | Q(queue_id__in=queues.values("pk")) | in_text | has_part_of_tag(term.value)
             case "argument":
                 # With spaces, as in "x = 5", it could be part of an error message.
