@@ -1,27 +1,25 @@
 """The admin classes of live jobs, archived jobs and dead letters, and the list columns that they share."""
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any, ClassVar, override
 
 from django.contrib import admin
 from django.contrib.admin import SimpleListFilter
-from django.contrib.admin.utils import unquote
 from django.core.exceptions import PermissionDenied
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
-from django.urls import reverse
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
+from django_pgbroker.admin.access import Viewer
 from django_pgbroker.admin.actions.base import with_actions
-from django_pgbroker.admin.actions.selection import BULK_FILTERS
 from django_pgbroker.admin.base import Rows
 from django_pgbroker.admin.display import (
     NOTHING,
     badge,
     draw_bar,
-    is_id,
     job_type,
     link,
     relative_time,
@@ -30,12 +28,15 @@ from django_pgbroker.admin.display import (
 )
 from django_pgbroker.admin.failures.error_group import FingerprintFilter
 from django_pgbroker.admin.job_detail import JobDetailAdmin, with_argument_buttons, with_enqueue, with_stack_button
-from django_pgbroker.admin.job_list.filters import ANY_TIME, JOB_FILTERS, PrefetchedFilter
+from django_pgbroker.admin.job_list.filters import ANY_TIME, JOB_FILTERS, LastErrorFilter, PrefetchedFilter
+from django_pgbroker.admin.job_list.matching import KNOWN_FILTERS, read_filter
 from django_pgbroker.admin.job_list.preview import describe_arguments
 from django_pgbroker.admin.pagination import KeysetChangeList
+from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
 from django_pgbroker.models import ArchivedJob, Job, Worker
 from django_pgbroker.models.managers import Left
+from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.presenters.text import describe_job, format_amount, job_label
 from django_pgbroker.runtime.encryption import find_sensitive
 
@@ -67,16 +68,44 @@ class BaseJobAdmin(JobDetailAdmin):
     @override
     def is_filtered(self, request: HttpRequest) -> bool:
         return self.allows_unfiltered_actions or any(
-            request.GET.get(name, "") not in {"", ANY_TIME} for name in self.filter_names()
+            request.GET.get(name, "").strip() not in {"", ANY_TIME if name == "since" else ""}
+            for name in ("q", *self.filter_names())
         )
 
     @override
     def get_matching_error(self, request: HttpRequest) -> str:
-        unsupported = [name for name in self.filter_names() if name in request.GET and name not in BULK_FILTERS]
+        unsupported = [name for name in self.filter_names() if name in request.GET and name not in KNOWN_FILTERS]
+        if request.GET.get("q") and not self.has_standard_search:
+            unsupported.append("q")
         if (reason := super().get_matching_error(request)) or not unsupported:
             return reason
         message = _("Actions on all matching jobs can't use the “%(name)s” filter. Nothing was changed.")
         return message % {"name": unsupported[0]}
+
+    @property
+    def has_standard_search(self) -> bool:
+        """Whether ``JobFinder`` does the search, because no subclass has its own."""
+        return type(self).get_search_results is JobDetailAdmin.get_search_results
+
+    @override
+    def read_job_filter(self, request: HttpRequest, states: frozenset[JobState]) -> JobFilter:
+        from django_pgbroker.operations.queries.job_finder import read_search
+
+        job_filter = read_filter(states, request.GET.dict())
+        if job_filter.search and (by_id := read_search(job_filter.search).by_id):
+            # The list takes a number as an ID even if that job is in a state that the action doesn't cover.
+            changelist: Any = self.get_changelist_instance(request)
+            if changelist.text_query:
+                return replace(job_filter, search=f"id:{by_id.terms[0].job_id}")
+        return job_filter
+
+    @override
+    def describe_missing(self, request: HttpRequest, pk: int) -> str:
+        for model in (Job, ArchivedJob):
+            if state := Viewer(self.admin_site, request).rows(model).filter(pk=pk).values_list("state")[:1]:
+                message = _("Nothing was changed, because job %(id)s is now %(state)s.")
+                return message % {"id": pk, "state": state_label(JobState(state[0][0]).label)}
+        return _("Nothing was changed, because job %(id)s is no longer in this list.") % {"id": pk}
 
     @override
     def action_checkbox(self, obj: Any) -> SafeString:
@@ -153,32 +182,11 @@ class JobAdmin(BaseJobAdmin):
         "worker_link",
         "ending",
     )
-    list_filter = (*JOB_FILTERS, PrefetchedFilter)
+    list_filter = (*JOB_FILTERS, PrefetchedFilter, LastErrorFilter)
     empty_note = gettext_lazy("There are no waiting or running jobs.")
 
     def is_filter_indexed(self, filters: Mapping[str, str]) -> bool:
         return filters.keys() == {"run_group"}
-
-    def change_view(
-        self,
-        request: HttpRequest,
-        object_id: str,
-        form_url: str = "",
-        extra_context: dict[str, Any] | None = None,
-    ) -> HttpResponse:
-        """Redirect to the archive if the job has finished."""
-        job_id = unquote(object_id)
-        if self.has_view_permission(request) and is_id(job_id) and self._has_moved(job_id):
-            name = f"admin:{ArchivedJob._meta.app_label}_{ArchivedJob._meta.model_name}_change"
-            return HttpResponseRedirect(reverse(name, args=(job_id,), current_app=self.admin_site.name))
-        return super().change_view(request, object_id, form_url, extra_context)
-
-    def _has_moved(self, job_id: str) -> bool:
-        return (
-            not Job.objects.filter(pk=job_id).exists()
-            and ArchivedJob.objects.filter(pk=job_id).exists()
-            and self.admin_site.is_registered(ArchivedJob)
-        )
 
     @admin.display(description=gettext_lazy("due"))
     def due(self, job: Any) -> SafeString | str:

@@ -4,14 +4,13 @@ from typing import Any, override
 
 from django.contrib import messages
 from django.core.exceptions import PermissionDenied
-from django.db.models import Model
+from django.db.models import Model, Value
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.template.response import TemplateResponse
-from django.urls import reverse
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.access import can_view_executions
+from django_pgbroker.admin.access import Viewer, can_view_executions
 from django_pgbroker.admin.actions.base import ActionAdmin
 from django_pgbroker.admin.actions.buttons import PostHandler, add_button
 from django_pgbroker.admin.display import is_id
@@ -23,6 +22,8 @@ from django_pgbroker.domain.validation import remove_result_key
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job
 from django_pgbroker.presenters.values import Section
 from django_pgbroker.runtime.encryption import redact_arguments
+
+_JOB = "_pgbroker_job"
 
 _RUNNING_REFRESH_SECONDS = 2
 _WAITING_REFRESH_SECONDS = 5
@@ -129,19 +130,24 @@ class JobDetailAdmin(ActionAdmin):
     ) -> HttpResponse:
         """Redirect to the job's current page if it has been archived or redriven."""
         if is_id(job_id := remove_result_key(object_id)) and self.has_view_permission(request):
-            url = self.find_page_url(request, int(job_id))
-            if url and (url != self.page_url(int(job_id)) or job_id != object_id):
+            # Django's view gets this row, because the job can move again before it looks.
+            vars(request)[_JOB] = job = self.get_object(request, job_id) if job_id == object_id else None
+            if job is None and (url := self.find_page_url(request, int(job_id))):
                 return HttpResponseRedirect(url)
         return super().change_view(request, object_id, form_url, extra_context)
 
     @override
+    def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> Any:
+        return vars(request).pop(_JOB, None) or super().get_object(request, object_id, from_field)
+
+    @override
     def find_page_url(self, request: HttpRequest, pk: int) -> str | None:
-        site = self.admin_site
-        # Job comes again last, because a job can be redriven between two queries.
-        models: list[type[Model]] = [self.model, Job, ArchivedJob, DeadLetter, Job]
-        for model in filter(site.is_registered, models):
-            admin = site.get_model_admin(model)
-            if admin.has_view_permission(request) and admin.get_queryset(request).filter(pk=pk).exists():
-                name = f"admin:{model._meta.app_label}_{model._meta.model_name}_change"
-                return reverse(name, args=(pk,), current_app=site.name)
-        return None
+        """Look in all tables with one query, so that a job that is moving between them is found."""
+        viewer = Viewer(self.admin_site, request)
+        models: list[type[Model]] = list(dict.fromkeys([self.model, Job, ArchivedJob, DeadLetter]))
+        first, *others = (
+            viewer.rows(model).filter(pk=pk).order_by().values_list(Value(number))
+            for number, model in enumerate(models)
+        )
+        found = [number for (number,) in first.union(*others, all=True)]
+        return viewer.url(models[min(found)], pk) if found else None

@@ -3,6 +3,7 @@
 from django.http import HttpRequest, QueryDict
 from django.utils.translation import gettext as _
 
+from django_pgbroker.admin.actions.shown import SHOWN
 from django_pgbroker.domain.job_search import MAX_SEARCH_LENGTH
 from django_pgbroker.presenters.text import format_count
 
@@ -11,7 +12,7 @@ MAX_FIELD_LENGTH = 10_000
 _MAX_QUERY_LENGTH = 32 * MAX_SEARCH_LENGTH
 _PRESERVED_FILTERS = "_changelist_filters"
 #: How the names of the fields start that have the limit of a payload instead.
-_PAYLOAD_FIELDS = ("argument", "run_group", "payload")
+_PAYLOAD_FIELDS = ("argument", "run_group", "payload", SHOWN)
 
 
 def describe_long_input(request: HttpRequest) -> str | None:

@@ -17,9 +17,8 @@ from django_pgbroker.admin.base import Rows
 from django_pgbroker.admin.display import NOTHING, link, relative_time
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.domain.action_types import Action
-from django_pgbroker.domain.actions import PURGE_QUEUE
+from django_pgbroker.domain.actions import RESUME_QUEUE
 from django_pgbroker.domain.failures.breakers import BreakerState
-from django_pgbroker.domain.formatting import describe_age
 from django_pgbroker.domain.limits.rules import LimitScope
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Breaker, Limit, Queue
@@ -74,21 +73,14 @@ class QueueAdmin(ActionAdmin):
         return row.name
 
     def get_confirmation_note(self, action: Action, row: Any) -> str:
-        """Report how many jobs a purge would cancel, according to the last sample."""
+        """Say if the action doesn't reach the queue's tasks, or which pause it ends."""
         from django_pgbroker.operations.broker_queues import find_unaffected
-        from django_pgbroker.operations.queries.overview import describe_count
 
         if on_broker := find_unaffected(action, row.name):
             return on_broker.note
-        if action is not PURGE_QUEUE:
-            return ""
-        if row.sampled_at is None:
-            return _("The number of pending jobs is unknown because this queue has not been sampled yet.")
-        age = describe_age((row.read_at - row.sampled_at).total_seconds())
-        return _("Pending jobs at the last sample (%(age)s): %(count)s.") % {
-            "age": age,
-            "count": describe_count(row.pending_count),
-        }
+        if action is RESUME_QUEUE and row.is_paused:
+            return format_html(_("It was paused {details}"), details=self.paused(row))
+        return ""
 
     def get_refusal(self, action: Action, row: Any) -> str:
         from django_pgbroker.operations.broker_queues import find_unaffected

@@ -1,6 +1,7 @@
 """The admin pages of tenants, with their jobs, limits and quotas."""
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, ClassVar, override
 
 from django.contrib import admin
@@ -187,7 +188,7 @@ def _hold_sections(request: HttpRequest, tenant: Tenant) -> list[Section]:
 
 add_button(
     TenantAdmin,
-    SET_LIMIT,
+    replace(SET_LIMIT, version=None),  # The form has no initial values, so it only changes those that are entered.
     lambda own, *args: own.object_action_view(*args),
     is_for_one=True,
     label=gettext_lazy("Set limits"),

@@ -102,7 +102,11 @@ class Action:
         prompt: The "Are you sure" question on the confirmation page.
         consequence: The description of the effect on the confirmation page.
         condition: Returns whether a model instance gets the button. By default, ``states`` decides.
+        version: Returns the values of a model instance that the action replaces or depends on. The admin refuses the
+            action if they have changed since its page was opened.
+        takes_cutoff: Whether the function accepts ``finished_before``, to which a confirmation passes its time.
         needs_reason: Whether the admin requires a reason.
+        takes_reason: Whether the admin asks for an optional reason, even if the action needs no confirmation.
         tone: The button style. Both ``caution`` and ``danger`` (for data loss) always require confirmation.
         is_primary: Whether the button comes first.
         is_bulk: Whether the admin offers the action for several rows. Implied on the lists of jobs.
@@ -129,7 +133,10 @@ class Action:
     prompt: str = ""
     consequence: str = ""
     condition: Callable[[Any], bool] | None = None
+    version: Callable[[Any], object] | None = None
+    takes_cutoff: bool = False
     needs_reason: bool = False
+    takes_reason: bool = False
     tone: Literal["", "caution", "danger"] = ""
     is_primary: bool = False
     is_bulk: bool = False

@@ -4,6 +4,7 @@ The order of the declarations is the order of ``Meta.permissions``, so changing 
 """
 
 from dataclasses import replace
+from operator import attrgetter
 from typing import Any
 
 from django_pgbroker.domain.action_types import Action, Kind, Parameter, Role
@@ -26,6 +27,16 @@ _FAILED = frozenset({JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED})
 _NONE: frozenset[JobState] = frozenset()
 
 _OPERATIONS = "django_pgbroker.operations"
+
+_PAUSE = attrgetter("paused_at", "paused_by", "pause_reason", "resume_at")
+_QUARANTINE = attrgetter("quarantined_at", "quarantine_reason")
+_MUTE = attrgetter("muted_at", "mute_reason")
+_LIMIT = attrgetter("maximum", "per_seconds", "burst", "overridden_at")
+
+
+def _finish_time(job: Any) -> object:
+    """A discard sets it again, and so does each run after a redrive."""
+    return getattr(job, "finished_at", None)
 
 
 def _accepts_jobs(worker: Any) -> bool:
@@ -70,6 +81,7 @@ RETRY_JOB = Action(
     function=f"{_OPERATIONS}.actions.jobs.retry_jobs", states=_FAILED | {JobState.SCHEDULED},
     # Selecting dead letters with a filter requires the permission to redrive.
     by_filter=frozenset({JobState.SCHEDULED}),
+    version=_finish_time,
     title=_("Retry %(target)s now"), prompt=_("Are you sure you want to retry %(target)s now?"),
     consequence=_("Scheduled jobs skip the rest of their delay and keep their attempt count."),
     help="Retry jobs now. Scheduled jobs become due; dead, cancelled and expired jobs return to their queues. Filters "
@@ -168,12 +180,14 @@ REDRIVE_JOB = Action(
         _("Limit the rate, which can be a fraction. A rate-limited redrive runs as a background job."),
         minimum=0.01, filter_only=True,
     )),
+    version=_finish_time,
     title=_("Redrive %(target)s"), prompt=_("Are you sure you want to redrive %(target)s?"),
     consequence=_("Redriven jobs return to their queues and keep their IDs and history."), is_primary=True,
 )
 DISCARD_JOB = Action(
     "job.discard", _("Discard"), _("discarded"), "discard_job", Role.ADMIN,
     function=f"{_OPERATIONS}.actions.jobs.discard_jobs", states=frozenset({JobState.DEAD}),
+    version=_finish_time,
     title=_("Discard %(target)s"), prompt=_("Are you sure you want to discard %(target)s?"),
     consequence=_("Discarded jobs are marked as cancelled and are deleted when their retention period ends."),
     needs_reason=True, tone="danger",
@@ -190,6 +204,7 @@ PAUSE_QUEUE = Action(
     parameters=(Parameter(
         "until", Kind.TIME, _("Resume automatically at"), _("When to resume. By default, the queue stays paused."),
     ),),
+    version=_PAUSE,
     title=_("Pause %(target)s"), consequence=_("Workers stop claiming jobs from this queue. Running jobs continue."),
     condition=lambda queue: not queue.is_paused, needs_reason=True,
     help="Pause a queue. Running jobs continue. Pausing again replaces the previous reason and end time.",
@@ -198,6 +213,7 @@ PAUSE_QUEUE = Action(
 RESUME_QUEUE = Action(
     "queue.resume", _("Resume"), _("resumed"), "pause_queue", Role.OPERATOR,
     function=f"{_OPERATIONS}.actions.queues.resume_queue", unchanged=_("%(target)s is not paused."),
+    version=_PAUSE, takes_reason=True,
     title=_("Resume %(target)s"), condition=lambda queue: queue.is_paused,
     help="Resume a paused queue.", examples="mail",
 )
@@ -212,16 +228,18 @@ SET_QUEUE = Action(
         flag="--ageing", required=True, minimum=0, maximum=MAX_AGEING_SECONDS,
         initial=lambda queue: queue.ageing_seconds,
     ),),
+    version=attrgetter("ageing_seconds"),
     title=_("Change the settings of %(target)s"),
     consequence=_("New jobs use the new settings immediately. Waiting jobs are reordered in the background."),
     help="Change a queue's priority ageing and reorder its jobs.", examples="mail --ageing 10",
 )
 PURGE_QUEUE = Action(
     "queue.purge", _("Purge"), _("purged"), "purge_queue", Role.ADMIN,
-    function=f"{_OPERATIONS}.actions.jobs.purge_queue", states=frozenset({JobState.PENDING}),
+    function=f"{_OPERATIONS}.actions.job_selection.purge_jobs", states=frozenset({JobState.PENDING}),
+    select=lambda queue: JobFilter(states=(JobState.PENDING.label,), queue=queue),
     title=_("Purge %(target)s"), prompt=_("Are you sure you want to purge %(target)s?"),
     consequence=_(
-        "All pending jobs in the queue are cancelled. Scheduled, blocked, parked and running jobs are not affected."
+        "These jobs are cancelled. The queue's scheduled, blocked, parked and running jobs are not affected."
     ),
     needs_reason=True, tone="danger",
     help="Cancel all pending jobs in a queue. Scheduled, blocked, parked and running jobs are not affected.",
@@ -264,6 +282,7 @@ RESIZE_WORKER = Action(
         required=True, minimum=1, maximum=MAX_CONCURRENCY,
         initial=lambda worker: worker.ordered_concurrency or worker.concurrency,
     ),),
+    version=attrgetter("ordered_concurrency"),
     title=_("Resize %(target)s"), condition=_accepts_jobs,
     help="Change the concurrency of workers. Running jobs are not interrupted.", command="set",
     examples="12 --concurrency 20",
@@ -300,6 +319,7 @@ QUARANTINE_TYPE = Action(
 RELEASE_TYPE = Action(
     "job_type.release", _("Release"), _("released"), "quarantine_job_type", Role.OPERATOR,
     function=f"{_OPERATIONS}.failures.quarantine.release_job_type", unchanged=_("%(target)s is not quarantined."),
+    version=_QUARANTINE, takes_reason=True,
     title=_("Release %(target)s"), consequence=_("Jobs of this type can run immediately."),
     condition=lambda job_type: job_type.is_quarantined,
     help="Release a job type from quarantine.", examples="shop.charge",
@@ -319,6 +339,7 @@ OPEN_BREAKER = Action(
 CLOSE_BREAKER = Action(
     "breaker.close", _("Close"), _("closed"), "trip_breaker", Role.OPERATOR,
     function=f"{_OPERATIONS}.failures.breakers.close_breaker", unchanged=_("%(target)s is already closed."),
+    version=lambda breaker: breaker.changed_by and (breaker.changed_at, breaker.change_reason), takes_reason=True,
     title=_("Close %(target)s"), consequence=_("Jobs held by the breaker can run immediately."),
     condition=lambda breaker: breaker.state != BreakerState.CLOSED,
     help="Close a breaker and reset its counts.", examples="resource:stripe",
@@ -349,6 +370,7 @@ SET_LIMIT = Action(
             minimum=1, maximum=MAX_WEIGHT,
         ),
     ),
+    version=_LIMIT,
     title=_("Set %(target)s"),
     consequence=_("The values stay in effect, even after a deploy, until you reset them. Running jobs continue."),
     is_primary=True,
@@ -363,6 +385,7 @@ RESET_LIMIT = Action(
         "kind", Kind.NAME, _("Kind"), _("The value to reset: concurrency, rate or weight."),
         choices=lambda limit: [LimitKind(limit.kind).label],
     ),),
+    version=_LIMIT,
     title=_("Reset %(target)s"), condition=lambda limit: limit.overridden_at is not None,
     help="Return a limit to its declared values, or remove it if it isn't declared. Without --kind, all of its values "
     "are reset. A pause after a Retry-After ends.",
@@ -373,21 +396,18 @@ RESET_LIMIT = Action(
 
 _ON_DEAD_LETTERS: dict[str, Any] = {
     "offered_on": "error",
+    "version": None,
     "select": lambda fingerprint: JobFilter(fingerprint=fingerprint),
     "condition": lambda group: group.dead_count > 0,
 }
 
 REDRIVE_ERROR_JOBS = replace(
     REDRIVE_JOB, **_ON_DEAD_LETTERS,
-    title=_("Redrive all dead letters in %(target)s"),
-    prompt=_("Are you sure you want to redrive all dead letters in %(target)s?"),
     help="Return all dead letters with this error to their queues. The jobs keep their IDs.",
     examples="1f2c41d06b7e5a38 --dry-run\n1f2c41d06b7e5a38 --per-second 50 --reason 'bank is back' --yes",
 )
 DISCARD_ERROR_JOBS = replace(
     DISCARD_JOB, **_ON_DEAD_LETTERS,
-    title=_("Discard all dead letters in %(target)s"),
-    prompt=_("Are you sure you want to discard all dead letters in %(target)s?"),
     help="Discard all dead letters with this error. They become cancelled jobs, which retention later deletes.",
     examples="1f2c41d06b7e5a38 --reason 'ordered twice' --yes",
 )
@@ -395,6 +415,7 @@ MUTE_ERROR = Action(
     "error.mute", _("Mute"), _("muted"), "mute_error", Role.OPERATOR,
     function=f"{_OPERATIONS}.failures.error_groups.mute_error",
     unchanged=_("%(target)s is already muted with this reason."),
+    version=_MUTE,
     title=_("Mute %(target)s"), prompt=_("Are you sure you want to mute %(target)s?"),
     condition=lambda group: group.muted_at is None, needs_reason=True,
     help="Mute an error, so that its dead letters are logged at a lower level and don't trigger alerts. They are "
@@ -404,6 +425,7 @@ MUTE_ERROR = Action(
 UNMUTE_ERROR = Action(
     "error.unmute", _("Unmute"), _("unmuted"), "mute_error", Role.OPERATOR,
     function=f"{_OPERATIONS}.failures.error_groups.unmute_error", unchanged=_("%(target)s is not muted."),
+    version=_MUTE, takes_reason=True,
     title=_("Unmute %(target)s"), condition=lambda group: group.muted_at is not None,
     help="Unmute an error.", examples="1f2c41d06b7e5a38",
 )
@@ -414,6 +436,7 @@ NOTE_ERROR = Action(
         "note", Kind.LONG_TEXT, _("Note"), _("Up to 2,000 characters. Leave it empty to remove the note."),
         flag="text", maximum=MAX_NOTE_LENGTH, initial=lambda group: group.note,
     ),),
+    version=attrgetter("note"),
     title=_("Edit the note on %(target)s"), consequence=_("Saving replaces the current note."),
     help="Set or replace the note on an error.",
     examples="1f2c41d06b7e5a38 'see the runbook, chapter 4'\n1f2c41d06b7e5a38 ''",
@@ -432,6 +455,7 @@ RELEASE_ERROR = Action(
     function=f"{_OPERATIONS}.failures.quarantine.release_error",
     admin_function=f"{_OPERATIONS}.failures.quarantine.release_error_in_background",
     unchanged=_("%(target)s is not quarantined and has no parked jobs."),
+    version=_QUARANTINE, takes_reason=True,
     title=_("Release %(target)s"), consequence=_("Jobs held by this quarantine can run immediately."),
     condition=lambda group: group.quarantined_at is not None,
     help="Release an error and the jobs parked because of it, including jobs that crashed their workers.",
@@ -445,6 +469,7 @@ CANCEL_GROUP = Action(
     function=f"{_OPERATIONS}.workflows.group_actions.cancel_group", states=CANCEL_JOB.states, by_filter=_NONE,
     title=_("Cancel %(target)s"), prompt=_("Are you sure you want to cancel %(target)s?"),
     consequence=_(
+        "This applies to all of its jobs, including those in nested groups and any that are added before you confirm. "
         "Waiting jobs are cancelled immediately, running jobs are asked to stop, and no more jobs can be added. If the "
         "run group is not sealed yet, it can never complete."
     ),
@@ -456,8 +481,12 @@ REDRIVE_GROUP = Action(
     "run_group.redrive", _("Redrive"), _("redriven"), "redrive_run_group", Role.ADMIN,
     function=f"{_OPERATIONS}.workflows.group_actions.redrive_group", states=_FAILED, by_filter=_NONE,
     parameters=(_KEEP_ATTEMPTS, _FORCE),
+    takes_cutoff=True,
     title=_("Redrive %(target)s"), prompt=_("Are you sure you want to redrive %(target)s?"),
-    consequence=_("Its dead, cancelled and expired jobs return to their queues, including those in nested groups."),
+    consequence=_(
+        "Its dead, cancelled and expired jobs return to their queues, including those in nested groups. Discarded "
+        "jobs don't."
+    ),
     help="Return the dead, cancelled and expired jobs of a run group and its nested groups to their queues.",
     examples="daily-2026-11-30 --reason 'the bank is back' --yes",
 )
@@ -509,6 +538,7 @@ EDIT_SCHEDULE = Action(
 ENABLE_SCHEDULE = Action(
     "schedule.enable", _("Enable"), _("enabled"), "toggle_schedule", Role.OPERATOR,
     function=f"{_OPERATIONS}.schedules.actions.enable_schedule", unchanged=_("%(target)s is already enabled."),
+    version=attrgetter("disabled_at", "disabled_reason"), takes_reason=True,
     title=_("Enable %(target)s"), prompt=_("Are you sure you want to enable %(target)s?"),
     consequence=_("Occurrences that were due while a schedule was disabled are not run."),
     condition=lambda schedule: not schedule.is_enabled and schedule.removed_at is None, is_bulk=True,
@@ -525,6 +555,7 @@ DISABLE_SCHEDULE = Action(
 RUN_SCHEDULE = Action(
     "schedule.run_now", _("Run now"), _("triggered"), "run_schedule_now", Role.OPERATOR,
     function=f"{_OPERATIONS}.schedules.manual_runs.run_schedule_now",
+    version=attrgetter("definition"),
     title=_("Run %(target)s now"), prompt=_("Are you sure you want to run %(target)s now?"),
     consequence=_("Each schedule runs once immediately. Its regular run times do not change."),
     is_primary=True, is_bulk=True,
@@ -539,6 +570,7 @@ BACKFILL_SCHEDULE = Action(
 DELETE_SCHEDULE = Action(
     "schedule.delete", _("Delete"), _("deleted"), "edit_schedule", Role.ADMIN,
     function=f"{_OPERATIONS}.schedules.actions.delete_schedule",
+    version=attrgetter("definition"),
     title=_("Delete %(target)s"), prompt=_("Are you sure you want to delete %(target)s?"),
     consequence=_(
         "The schedule is deleted now and its history is removed later. Jobs and run groups that it created are kept."

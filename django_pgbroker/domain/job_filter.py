@@ -7,13 +7,16 @@ from itertools import islice
 from typing import Any, Self
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
+from django_pgbroker.domain.job_search import MAX_SEARCH_LENGTH, MAX_TERMS, parse_search
 from django_pgbroker.domain.names import check_job_type_name, check_queue_name, check_tenant_name, suggest
-from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.states import LIVE_STATES, JobState
 from django_pgbroker.domain.text import bounded_str
 from django_pgbroker.domain.validation import (
+    MAX_ID,
     make_fields_plain,
     plain,
     read_fingerprint,
+    read_integer,
     read_text,
     read_time,
     write_fingerprint,
@@ -28,7 +31,7 @@ class JobFilter:
     """Select jobs for a bulk action such as `cancel_jobs()` or `redrive_jobs()`.
 
     A job must match every condition you set. Actions reject an empty filter, so set `states` to select all jobs. The
-    error and `finished_*` conditions apply only to finished jobs.
+    conditions `error`, `error_class` and `finished_*` apply only to finished jobs. No filter selects a discarded job.
 
     Attributes:
         states: State names, such as `("dead",)`. The default depends on the action.
@@ -38,11 +41,18 @@ class JobFilter:
         tried: `True` for jobs with at least one attempt, `False` for jobs with none.
         error_class: The name of the exception class, with or without its module.
         error: Text that the error message contains, case-insensitive, up to 200 characters.
-        fingerprint: An error group's fingerprint, as 16 hexadecimal digits or an integer. Matches only dead letters.
+        fingerprint: An error group's fingerprint, as 16 hexadecimal digits or an integer. Matches dead letters, or
+            with unfinished `states`, jobs whose last failed attempt had this error.
         created_after: Only jobs enqueued at or after this datetime.
         created_before: Only jobs enqueued before this datetime.
         finished_after: Only jobs finished at or after this datetime.
         finished_before: Only jobs finished before this datetime.
+        search: A search as in the admin, such as `"campaign=spring"`. Without a time condition, it matches jobs that
+            were cancelled or expired over 7 days ago only by ID or whole tag.
+        run_group: The ID or name of a run group. Jobs in its nested groups don't match.
+        worker: The ID of the worker that has claimed the job, or that attempted it if it has finished.
+        prefetched: `True` for jobs that a worker has claimed but not started, `False` for all others.
+        overdue: `True` for jobs that are running long after their timeout, `False` for all others.
 
     Raises:
         InvalidOption: A value is invalid, or the conditions contradict each other.
@@ -51,6 +61,7 @@ class JobFilter:
     Examples:
         ```python
         cancel_jobs(JobFilter(states=("pending", "scheduled"), queue="emails"), actor="ops")
+        cancel_jobs(JobFilter(job_type="shop.mail", search="campaign=spring"), actor="ops")
         ```
     """
 
@@ -66,6 +77,11 @@ class JobFilter:
     created_before: datetime | None = None
     finished_after: datetime | None = None
     finished_before: datetime | None = None
+    search: str | None = None
+    run_group: int | str | None = None
+    worker: int | None = None
+    prefetched: bool | None = None
+    overdue: bool | None = None
 
     def __post_init__(self) -> None:
         make_fields_plain(self)
@@ -78,10 +94,14 @@ class JobFilter:
         ):
             if getattr(self, name) is not None:
                 check(getattr(self, name))
-        if not isinstance(self.tried, bool | None):
-            raise InvalidOption(f"tried must be True, False or None, got {show_value(self.tried)}.")
+        for name in ("tried", "prefetched", "overdue"):
+            if not isinstance(value := getattr(self, name), bool | None):
+                raise InvalidOption(f"{name} must be True, False or None, got {show_value(value)}.")
         for name in ("error_class", "error"):
             read_text(name, getattr(self, name))
+        self._check_references()
+        if self.search is not None:
+            check_search(self.search)
         if self.fingerprint is not None:
             self._check_fingerprint(self.fingerprint)
         for name in _TIMES:
@@ -92,10 +112,17 @@ class JobFilter:
             if after is not None and before is not None and after >= before:
                 raise InvalidOption(f"{begin} must be earlier than {end}.")
 
+    def _check_references(self) -> None:
+        if isinstance(self.run_group, str):
+            read_text("run_group", self.run_group)
+        for name in ("worker",) if isinstance(self.run_group, str) else ("worker", "run_group"):
+            if getattr(self, name) is not None:
+                object.__setattr__(self, name, read_integer(name, getattr(self, name), 1, MAX_ID))
+
     def _check_fingerprint(self, fingerprint: str | int) -> None:
         object.__setattr__(self, "fingerprint", write_fingerprint(read_fingerprint(fingerprint)))
-        if self.chosen_states - {JobState.DEAD}:
-            raise InvalidOption("fingerprint only matches dead letters. Omit states or use states=('dead',).")
+        if not (self.chosen_states <= LIVE_STATES or self.chosen_states == {JobState.DEAD}):
+            raise InvalidOption("fingerprint matches either dead letters or unfinished jobs. Change or omit states.")
 
     @property
     def chosen_states(self) -> frozenset[JobState]:
@@ -105,7 +132,8 @@ class JobFilter:
     @property
     def is_about_the_end(self) -> bool:
         """Whether the filter has a condition that only finished jobs can match."""
-        return any((self.error_class, self.error, self.fingerprint, self.finished_after, self.finished_before))
+        is_dead = self.fingerprint and not self.chosen_states & LIVE_STATES
+        return any((self.error_class, self.error, is_dead, self.finished_after, self.finished_before))
 
     def as_json(self) -> dict[str, Any]:
         """Return the conditions as a JSON-serializable dict."""
@@ -129,6 +157,17 @@ class JobFilter:
                 raise InvalidOption(f"Unknown filter {show_value(name)}. {suggest(name, known)}".rstrip())
         times = {name: datetime.fromisoformat(value[name]) for name in _TIMES if name in value}
         return cls(**{**value, **times})
+
+
+def check_search(text: object) -> None:
+    """Raise ``InvalidOption`` unless the text can be searched for."""
+    if not (isinstance(text, str) and len(text) <= MAX_SEARCH_LENGTH and 0 < len(parse_search(text)) <= MAX_TERMS):
+        raise InvalidOption(
+            f"A search must have 1 to {MAX_TERMS} words and at most {MAX_SEARCH_LENGTH:,} characters, got "
+            f"{show_value(text)}. Put a phrase in quotes."
+        )
+    if any(char == "\x00" or "\ud800" <= char <= "\udfff" for char in text):
+        raise InvalidOption(f"A search cannot contain NUL characters or invalid Unicode, got {show_value(text)}.")
 
 
 def _read_states(given: object) -> tuple[str, ...]:

@@ -112,6 +112,9 @@ class ParkedReason(IntEnum):
 LIVE_STATES = frozenset(state for state in JobState if not state.is_finished)
 FINISHED_STATES = frozenset(state for state in JobState if state.is_finished)
 
+#: The stored ``reason`` of a cancelled job starts with this if the job is a discarded dead letter. Never change it.
+DISCARDED = "discarded by "
+
 #: Outcomes that don't count as an attempt.
 UNCOUNTED_OUTCOMES = frozenset({Outcome.RELEASED, Outcome.SNOOZED, Outcome.INTERRUPTED})
 

@@ -32,7 +32,8 @@ from django_pgbroker.management.options.actions import add_parameter, read_param
 from django_pgbroker.management.options.jobs import read_selection
 from django_pgbroker.management.output.text import write_json, write_rows
 from django_pgbroker.models import ArchivedJob, Job
-from django_pgbroker.operations.actions.job_selection import Matches, count_matching
+from django_pgbroker.operations.actions.job_matcher import Matches, Preview
+from django_pgbroker.operations.actions.job_selection import preview_jobs
 from django_pgbroker.operations.actions.results import ResultText, load_function
 from django_pgbroker.operations.actors import UserLike
 from django_pgbroker.runtime.names import rolling_back_new_names
@@ -63,8 +64,6 @@ def exit_code_of(report: ActionReport) -> ExitCode:
 def summarize(text: ResultText, report: ActionReport) -> str:
     """Return the result messages, followed by the changed IDs or by the commands for the background job."""
     parts = [message.text for message in text.describe(report)]
-    if report.refused and not (report.changed or report.requested or report.background_job_id):
-        parts.append("Nothing was changed.")
     if len(report.ids) > 1:
         more = ", …" if len(report.ids) > _IDS_IN_SUMMARY else ""
         parts.append(f"Affected IDs: {', '.join(map(str, report.ids[:_IDS_IN_SUMMARY]))}{more}")
@@ -237,7 +236,7 @@ class ActionCommand(BrokerCommand):
         """Apply the action to ``options.target``."""
         target = options.action.select(options.target)
         if isinstance(target, JobFilter):
-            self.change_many(options, partial(call, target), target)
+            self.change_matching(options, call, target)
         else:
             self.change_one(options, partial(call, target))
 
@@ -253,20 +252,21 @@ class ActionCommand(BrokerCommand):
         """Apply an action to the IDs or the filter that ``add_selection()`` declares."""
         selection = read_selection(options)
         if isinstance(selection, JobFilter):
-            self.change_many(options, partial(call, selection), selection)
+            self.change_matching(options, call, selection)
         else:
             self.run_action(options, partial(call, selection), ResultText(options.action), is_many=len(selection) > 1)
 
-    def change_many(self, options: Namespace, call: Call, matches: JobFilter | Matches, target: str = "") -> None:
-        """Apply an action that may run in the background. ``matches`` counts its jobs for the preview."""
+    def change_matching(self, options: Namespace, call: Call, job_filter: JobFilter) -> None:
+        """Apply an action to the jobs that match a filter. After a confirmation, those are the jobs that it counted."""
+        user = None if isinstance(options.actor, str) else options.actor
+        find = partial(preview_jobs, options.action, user=user, using=options.database)
+        selection: JobFilter | Preview = job_filter if options.yes or options.dry_run else find(job_filter)[0]
+        self.change_many(
+            options, partial(call, selection), lambda: find(selection, most=_MAX_COUNTED, rows=_ROWS_COUNTED)[1]
+        )
 
-        def count() -> Matches:
-            if isinstance(matches, Matches):
-                return matches
-            return count_matching(
-                options.action, matches, most=_MAX_COUNTED, rows=_ROWS_COUNTED, using=options.database
-            )
-
+    def change_many(self, options: Namespace, call: Call, count: Callable[[], Matches], target: str = "") -> None:
+        """Apply an action that may run in the background. ``count`` counts its jobs for the preview."""
         # The preview never runs in the foreground, where it would hold all matching jobs until it is rolled back.
         change = partial(call, in_background=False) if options.foreground else call
         self.run_action(options, change, ResultText(options.action, target), is_many=True, preview=call, count=count)

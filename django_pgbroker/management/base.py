@@ -256,6 +256,7 @@ class BrokerCommand(DatabaseCommand):
             description=fill(purpose),
             epilog=_write_epilog("\n".join(f"{command} {each}".rstrip() for each in examples)),
             formatter_class=RawDescriptionHelpFormatter,
+            allow_abbrev=False,  # Otherwise --force would mean --force-color where there is no such option.
         )
         subparser.set_defaults(run=run)
         _add_common_options(subparser)

@@ -26,7 +26,7 @@ from django.db.models import (
     Window,
 )
 from django.db.models.functions import Cast, Coalesce
-from django.db.models.lookups import LessThan
+from django.db.models.lookups import GreaterThan, LessThan
 from django.db.models.sql import Query
 
 from django_pgbroker.jit import without_jit
@@ -45,7 +45,7 @@ _LIMITED = "(%(subquery)s LIMIT (SELECT %(limit)s)) AS scanned"
 
 @dataclass(frozen=True, kw_only=True)
 class IndexScan:
-    """A backward walk along one index.
+    """A walk along one index, backward unless ``is_ascending``.
 
     Attributes:
         rows: The rows, filtered only by conditions that the index serves.
@@ -65,14 +65,15 @@ class IndexScan:
     id_column: str = "id"
     start: Sequence[Any] = ()
     size: Any = None
+    is_ascending: bool = False
 
     def as_subquery(self) -> Subquery:
         rows, label = self.rows, self.label
-        order = [f"-{name}" for name in (*self.pinned, *self.key)]
+        order = [name if self.is_ascending else f"-{name}" for name in (*self.pinned, *self.key)]
         if self.start:
             fields = map(rows.model._meta.get_field, self.key)
             start = [Cast(Value(value), field) for value, field in zip(self.start, fields, strict=True)]
-            rows = rows.filter(LessThan(_row(self.key), _row(start)))
+            rows = rows.filter((GreaterThan if self.is_ascending else LessThan)(_row(self.key), _row(start)))
         if self.size is not None:
             bytes_read = Coalesce(Window(Sum(self.size), order_by=order, frame=RowRange(end=-1)), 0)
             label = Case(When(LessThan(bytes_read, min(self.limit * _BYTES_PER_ROW, _MAX_BYTES)), then=label))

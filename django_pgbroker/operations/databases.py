@@ -7,7 +7,14 @@ from contextvars import ContextVar
 from django.db import connections
 
 from django_pgbroker.conf import current_database, get_settings, selected_database
-from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, UnknownJobType, UnknownQueue, show_value
+from django_pgbroker.domain.errors import (
+    ConfigurationError,
+    GroupNotFound,
+    InvalidOption,
+    UnknownJobType,
+    UnknownQueue,
+    show_value,
+)
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.validation import plain
 from django_pgbroker.lazy import lazy_function
@@ -108,7 +115,7 @@ def on_each_database[T](using: str | None, run: Callable[[str], T]) -> list[T]:
     for alias in [selected] if selected else get_settings().databases:
         try:
             results.append(run(alias))
-        except (UnknownJobType, UnknownQueue, InvalidOption) as error:
+        except (UnknownJobType, UnknownQueue, GroupNotFound, InvalidOption) as error:
             errors.append(error)
     if not results:
         raise errors[0]

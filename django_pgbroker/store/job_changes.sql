@@ -224,6 +224,7 @@ select id::text, id in (select id from locked) from owned;
 -- moves:   dead -> cancelled
 -- locks:   the archived rows, which the caller has locked
 -- index:   archived_job_pkey
+-- The start of the reason is a stored format: DISCARDED in domain/states.py.
 with discarded as materialized (
     delete from pgbroker.archived_job
     where id = any (%(ids)s::bigint[]) and state = {{ job.dead }}

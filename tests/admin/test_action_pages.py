@@ -14,12 +14,12 @@ from django.test import Client
 from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 
-from django_pgbroker.admin.actions.selection import describe_filter, describe_inexact_count
+from django_pgbroker.admin.actions.matches import _describe_filter as describe_filter
 from django_pgbroker.domain.actions import CANCEL_JOB
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, Queue, Worker
-from django_pgbroker.operations.actions.job_selection import Matches
+from django_pgbroker.operations.actions.job_matcher import Matches
 from tests import factories
 from tests.admin.action_urls import ACTION_URLS
 from tests.admin.pages import detail_url, heading_of, levels_of, list_url, notices_in
@@ -200,7 +200,7 @@ def test_large_bulk_action_runs_as_a_background_job(operator: Client):
     assert bulk.job_type.name == "pgbroker.change_jobs"
 
 
-@pytest.mark.parametrize("query", ["", "?q=7"])
+@pytest.mark.parametrize("query", ["", "?q=+"])
 def test_unfiltered_list_has_no_actions_for_all_matches(operator: Client, query: str):
     job = factories.JobFactory()
     assert "pgb-menu" not in operator.get(list_url("job") + query).content.decode()
@@ -226,11 +226,11 @@ def test_a_queue_is_paused_until_a_time_and_resumed(operator: Client):
     queue.refresh_from_db()
     assert (queue.paused_by, queue.pause_reason) == ("root", "bank is down")
     assert queue.resume_at.strftime("%Y-%m-%dT%H:%M") == until
-    page = operator.post(action_url("queue", queue, "resume"), follow=True)
+    page = operator.post(action_url("queue", queue, "resume"), {"confirmed": "1"}, follow=True)
 
     assert levels_of(page) == ["success", "success"]
     assert not Queue.objects.get(pk=queue.pk).is_paused
-    again = operator.post(action_url("queue", queue, "resume"), follow=True)
+    again = operator.post(action_url("queue", queue, "resume"), {"confirmed": "1"}, follow=True)
     assert levels_of(again) == ["warning"]
 
 
@@ -313,7 +313,6 @@ def test_inexact_count_is_described_as_a_lower_bound():
         description = describe_filter(chosen, Matches(count, is_exact=False), "job")
         assert numbers_in(description) == shown
         assert description != describe_filter(chosen, Matches(min(count, 2_000), is_exact=True), "job")
-    assert 200_000 in numbers_in(describe_inexact_count(Matches(0, is_exact=False)))
     assert mentions(describe_filter(chosen, Matches(1, is_exact=True), "job"), 1, "mail")
 
 

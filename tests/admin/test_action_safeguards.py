@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 from django.test import Client
-from django.utils import timezone
 
 from django_pgbroker import job
 from django_pgbroker.domain.states import JobState
@@ -86,7 +85,7 @@ def test_huge_id_does_not_cause_a_server_error(operator: Client):
     [
         ("", "filter"),
         ("?queue=", "filter"),
-        ("?q=27", "search"),
+        ("?q=27", "match"),
         ("?state=2&foo=1", "foo"),
         ("?queue=x", "queue"),
         ("?queue=999", "999"),
@@ -118,19 +117,16 @@ def test_confirm_button_names_the_action_and_its_target(operator: Client):
 
     assert mentions(answer(act_on(operator, "job", jobs, "cancel")).lower(), "cancel", 2)
     assert mentions(answer(operator.post(action_url("job", jobs[0], "cancel"))).lower(), "cancel", jobs[0].pk)
-    assert mentions(answer(operator.post(action_url("queue", jobs[0].queue, "purge"))).lower(), "purge", "mail")
+    assert mentions(answer(operator.post(action_url("queue", jobs[0].queue, "purge"))).lower(), "purge", 2)
     long = factories.QueueFactory(name="q" * 100)
-    assert long.name not in answer(operator.post(action_url("queue", long, "purge")))
+    assert long.name not in answer(operator.post(action_url("queue", long, "pause")))
 
 
-def test_purge_confirmation_shows_the_sampled_pending_count(operator: Client):
-    queue = factories.QueueFactory(name="mail")
-    unknown = operator.post(action_url("queue", queue, "purge")).context["choice"].remark
-    assert unknown
-    assert not numbers_in(unknown)
-    queue.pending_count, queue.sampled_at = 1_234, timezone.now()
-    queue.save()
-    assert 1_234 in numbers_in(operator.post(action_url("queue", queue, "purge")).context["choice"].remark)
+def test_purge_confirmation_counts_the_pending_jobs(operator: Client):
+    queue = factories.QueueFactory(name="mail", pending_count=1_234)
+    factories.JobFactory.create_batch(3, queue=queue)
+    factories.JobFactory(queue=queue, scheduled=True)
+    assert numbers_in(operator.post(action_url("queue", queue, "purge")).context["title"]) == [3]
 
 
 def test_past_time_is_a_field_error(operator: Client):

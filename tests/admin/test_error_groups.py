@@ -129,7 +129,7 @@ def test_redrive_and_discard_affect_only_this_errors_dead_letters(operator: Clie
     make(dead_count=2)
     mine, other = make_dead(), make_dead(42)
     asked = operator.post(f"{list_url('errorgroup')}{MAX_BIGINT}/redrive/")
-    assert numbers_in(asked.context["choice"].remark)[0] == 2
+    assert numbers_in(asked.context["choice"].remark)[0] == 1
 
     assert numbers_in(notices_in(press(operator, "redrive", reason="fixed").content.decode(), "success")) == [mine.pk]
     assert Job.objects.get().pk == mine.pk

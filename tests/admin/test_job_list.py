@@ -450,7 +450,9 @@ def test_actions_on_all_matching_jobs_apply_or_refuse_every_filter(operator):
     def post(model, path):
         return levels_of(operator.post(list_url(model) + path, {CONFIRMED: "1", "reason": "test"}, follow=True))
 
-    for query in ("state=0&worker=1", "state=0&prefetched=1", "state=0&q=x", "since=all", "state=0&since=x"):
+    for query in ("state=0&worker=1", "state=0&prefetched=1", "state=0&q=x"):
+        assert post("job", f"cancel/?{query}") == ["warning"]
+    for query in ("since=all", "q=+", "state=0&since=x", "worker=x", "prefetched=2", "run_group=0", "fingerprint=x"):
         assert post("job", f"cancel/?{query}") == ["error"]
     assert set(Job.objects.all()) == {recent, *kept}
     post("job", f"cancel/?tenant={acme.pk}&since=1h")

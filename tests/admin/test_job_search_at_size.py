@@ -135,6 +135,6 @@ def test_the_command_searches_everything_in_bounded_queries(jobs, statistics):
     set_statistics(statistics)
     for text, count in {"order_id=1": 1, "order_id=100001": 1, "tag:import": 100, "receipt": 100, "77": 1}.items():
         with CaptureQueriesContext(connection) as captured:
-            assert len(search_jobs(text, JobFilter()).rows) == count, text
+            assert len(search_jobs(JobFilter(search=text)).rows) == count, text
         for query in {each["sql"] for each in captured[:3] + captured[-4:]}:
             assert count_rows(query) <= 60_000, query

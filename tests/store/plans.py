@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from django.db import connection, transaction
 from psycopg import sql
 
 from django_pgbroker.store.gateway import Gateway
@@ -111,3 +112,20 @@ def _of_parent(name: str) -> str:
     if "_run_group_id_id_idx" in name:
         return f"{table}_group"
     return f"{table}_pkey" if name.endswith("_pkey") else table
+
+
+def count_rows_read(table, function):
+    """Call a function that queries through Django, and return how many rows it read from a table's partitions."""
+
+    def total():
+        cursor.execute(
+            "select coalesce(sum(seq_tup_read + coalesce(idx_tup_fetch, 0)), 0) from pg_stat_xact_user_tables"
+            " where relid in (select relid from pg_partition_tree(%s) union select %s::regclass)",
+            [f"pgbroker.{table}"] * 2,
+        )
+        return cursor.fetchone()[0]
+
+    with transaction.atomic(), connection.cursor() as cursor:
+        before = total()
+        function()
+        return total() - before

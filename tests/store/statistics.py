@@ -207,12 +207,6 @@ def make_params(tables: Tables, held: list[ClaimedJob], done: list[ClaimedJob]) 
         "request_cancels": {"ids": array_of_integers([held[0].id]), "actor": "ada", "reason": None},
         "lock_jobs": {"ids": ids},
         "lock_archived_jobs": {"ids": array_of_integers(claim.id for claim in done)},
-        "lock_matching_jobs": {
-            "after": ordered[0].id - 1, "until": ordered[0].id + 2 * BATCH, "batch": BATCH, "states": "{0,1,2,3,4}",
-            "queue": "default", "tried": None, "job_type": None, "tenant": "default", "created_after": None,
-            "created_before": None,
-        },
-        "find_job_window": {"after": ordered[0].id - 1, "until": 2**63 - 1, "rows": BATCH},
         "run_jobs_now": {"ids": ids}, "release_jobs": {"ids": ids},
         "set_job_priorities": {"ids": ids, "priority": 9}, "move_jobs": {"ids": ids, "queue": "default"},
         "redrive_jobs": {
@@ -246,7 +240,7 @@ NAMES = [
     "claim_jobs", "acknowledge_jobs", "release_dependents", "renew_leases", "promote_jobs", "find_expired_leases",
     "insert_job", "insert_jobs", "expire_jobs", "find_job", "find_recorded_claims", "find_overdue_jobs",
     "cancel_jobs", "request_cancels", "record_progress", "record_step", "find_steps", "lock_jobs", "lock_archived_jobs",
-    "lock_matching_jobs", "find_job_window", "run_jobs_now", "release_jobs", "set_job_priorities", "move_jobs",
+    "run_jobs_now", "release_jobs", "set_job_priorities", "move_jobs",
     "redrive_jobs", "prefetch_jobs", "acknowledge_successes",
 ]  # fmt: skip
 

@@ -1,10 +1,15 @@
 """A statement about one error's dead letters reads no others, and only as many as it asks for."""
 
+from functools import partial
+
 import pytest
 
+from django_pgbroker import JobFilter
+from django_pgbroker.domain.actions import REDRIVE_JOB
+from django_pgbroker.operations.actions.job_selection import preview_jobs
 from tests.fixtures.statistics import STATISTICS
-from tests.store.plans import explain
-from tests.store.test_error_group_plans import ANY, add_dead_letters, set_session
+from tests.store.plans import count_rows_read, explain
+from tests.store.test_error_group_plans import add_dead_letters, set_session
 
 pytestmark = pytest.mark.usefixtures("without_autovacuum")
 
@@ -23,7 +28,7 @@ def test_a_rare_and_a_common_error(gateway, rows, statistics):
 
     def check(name, params):
         for mode in ("force_custom_plan", "force_generic_plan"):
-            set_session(gateway, mode, as_caller=name == "count_matching_in_group")
+            set_session(gateway, mode, as_caller=False)
             if not 0 < (read := explain(gateway, name, params).rows["archived_job"]) <= 200:
                 too_many.append((name, params.get("fingerprint"), mode, read))
 
@@ -32,5 +37,6 @@ def test_a_rare_and_a_common_error(gateway, rows, statistics):
     for error in (RARE, COMMON):
         check("describe_error_group", {"fingerprint": error, "since": "epoch"})
     for error in (RARE, COMMON):
-        check("count_matching_in_group", {**ANY, "fingerprint": error, "most": 9, "rows": 100})
+        count = partial(preview_jobs, REDRIVE_JOB, JobFilter(fingerprint=error), most=9, rows=100)
+        assert 0 < count_rows_read("archived_job", count) <= 200
     assert too_many == []

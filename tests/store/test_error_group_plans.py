@@ -1,32 +1,30 @@
 """Test the query plans of error group statements with many dead letters."""
 
 import re
+from dataclasses import replace
+from functools import partial
 
 import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
+from django_pgbroker import JobFilter
+from django_pgbroker.domain.actions import REDRIVE_JOB
 from django_pgbroker.domain.failures.error_filter import ErrorFilter
 from django_pgbroker.domain.states import JobState
+from django_pgbroker.operations.actions.job_matcher import JobMatcher
+from django_pgbroker.operations.actions.job_selection import preview_jobs
 from django_pgbroker.operations.failures.error_groups import COUNTED_MEMBERS, find_error, list_errors
 from django_pgbroker.runtime.db.connections import open_gateway
 from django_pgbroker.store.failures.error_groups import aggregate_error_deltas
 from tests.fixtures.statistics import STATISTICS, analyse_broker_tables
 from tests.store.jobs import JobRows
-from tests.store.plans import explain
+from tests.store.plans import count_rows_read, explain
 
 pytestmark = [pytest.mark.drill, pytest.mark.usefixtures("without_autovacuum")]
 
 GROUPS = 50
 BATCH = 100
-
-#: Parameters for an empty filter.
-ANY = dict.fromkeys(
-    (
-        "tried", "queue", "job_type", "tenant", "error_class", "error", "created_after", "created_before",
-        "finished_after", "finished_before",
-    )
-)  # fmt: skip
 
 
 def add_dead_letters(rows, count):
@@ -82,25 +80,15 @@ def set_session(gateway, mode, as_caller):
 
 @each_size
 @each_statistics
-@each_mode
-def test_actions_on_error_group_read_only_its_rows(gateway, rows, count, statistics, mode):
+def test_actions_on_error_group_read_only_its_rows(rows, count, statistics):
     add_dead_letters(rows, count)
     STATISTICS[statistics]()
-    set_session(gateway, mode, as_caller=True)
-    middle = count // 2
-    one = {"fingerprint": 7, "after": middle, "until": count}
     mine = count // GROUPS
-    for name, params, max_rows in (
-        ("find_group_window", {**one, "rows": 200}, 200),
-        ("find_group_window", {**one, "after": 0, "rows": 20_000}, mine),
-        ("lock_matching_in_group", {**one, **ANY, "batch": BATCH}, BATCH),
-        ("lock_matching_in_group", {**one, **ANY, "batch": BATCH, "queue": "default", "error": "bank"}, BATCH),
-        ("count_matching_in_group", {**ANY, "fingerprint": 7, "most": 2_000, "rows": 200_000}, 2 * mine + 2_000),
-        ("count_matching_in_group", {**ANY, "fingerprint": 7, "most": 9, "rows": 100}, 200),
-    ):
-        plan = explain(gateway, name, params)
-        # The planner may prefer sorting the rest of the group to reading part of it in index order.
-        assert plan.rows["archived_job"] <= max(max_rows, mine), (name, plan.text)
+    for job_filter in (JobFilter(fingerprint=7), JobFilter(fingerprint=7, queue="default", error="bank")):
+        preview, _matches = preview_jobs(REDRIVE_JOB, job_filter)
+        assert 0 < count_rows_read("archived_job", partial(preview_jobs, REDRIVE_JOB, job_filter)) <= mine
+        windows = JobMatcher(replace(preview, ids=None), "default").find_oldest(count // 2)
+        assert 0 < count_rows_read("archived_job", partial(list, windows)) <= mine
 
 
 @each_size

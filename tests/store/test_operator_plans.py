@@ -1,9 +1,14 @@
 """Test the query plans of statements used by actions, commands and admin pages, with default planner settings."""
 
+from functools import partial
+
 import pytest
 
+from django_pgbroker import JobFilter
+from django_pgbroker.domain.actions import CANCEL_JOB, REDRIVE_JOB
+from django_pgbroker.operations.actions.job_selection import preview_jobs
 from tests.fixtures.statistics import STATISTICS
-from tests.store.plans import explain
+from tests.store.plans import count_rows_read, explain
 from tests.store.test_dependency_plans import fill
 from tests.store.test_error_group_plans import set_session
 
@@ -26,13 +31,6 @@ PENDING_IDS = array(*range(1, BATCH + 1))
 MIXED_IDS = array(*range(1, BATCH // 2 + 1), *range(ARCHIVED + 1, ARCHIVED + BATCH // 2 + 1))
 #: Only a few IDs, because there are few dead letters: twenty lookups would cost about as much as a full scan.
 DEAD_IDS = array(*range(ARCHIVED + 3, ARCHIVED + BATCH, 4))
-ANY = dict.fromkeys(
-    (
-        "tried", "queue", "job_type", "tenant", "error_class", "error", "created_after", "created_before",
-        "finished_after", "finished_before",
-    )
-)  # fmt: skip
-ALL_IDS = {"after": 0, "until": 2**63 - 1}
 
 
 #: Tuples of statement name, parameters, and the maximum rows read from a large table.
@@ -69,27 +67,9 @@ STATEMENTS = [
     ("discard_jobs", {"ids": DEAD_IDS, "actor": "ada", "reason": None}, 2 * BATCH),
     ("edit_dead_letter", {"id": ARCHIVED + 3, "arguments": "{}", "version": 1}, 4),
     ("edit_payload", {"id": 5, "arguments": "{}", "version": 1}, 4),
-    (
-        "count_matching_jobs",
-        {
-            "states": "{0}", "most": 50, "rows": 200, "tried": None, "queue": None, "job_type": None, "tenant": None,
-            "created_after": None, "created_before": None,
-        },
-        400,
-    ),
     ("find_cutoff", {}, 1),
     ("find_bulk_progress", {"target": '{"bulk": 7}'}, 20),
 ]  # fmt: skip
-
-#: Without statistics, PostgreSQL sorts the rest of the archive instead of reading part of it in order. These statements
-#: are only checked with statistics and custom plans, because the archive is never emptied and application connections
-#: don't prepare statements.
-WINDOWS = [
-    ("find_archived_window", {**ALL_IDS, "states": "{13}", "rows": BATCH}, BATCH),
-    ("find_archived_window", {**ALL_IDS, "states": "{10,11,12}", "rows": BATCH}, 2 * BATCH),
-    ("lock_matching_archived_jobs", {**ALL_IDS, **ANY, "states": "{13}", "batch": BATCH}, BATCH),
-    ("count_matching_archived_jobs", {**ANY, "states": "{11,13}", "most": 50, "rows": 200}, 1_000),
-]
 
 
 @pytest.fixture(params=STATISTICS)
@@ -137,16 +117,18 @@ def test_operator_statements_read_few_rows(gateway, filled, mode):
     assert not wrong, wrong
 
 
-@pytest.mark.parametrize("filled", ["analysed"], indirect=True)
-def test_a_window_of_the_archive_is_read_in_order(gateway, filled):
-    set_session(gateway, "force_custom_plan", as_caller=True)
-    for name, params, max_rows in WINDOWS:
-        plan = explain(gateway, name, params)
-        assert plan.rows["archived_job"] <= max_rows, plan.text
+@pytest.mark.parametrize(
+    ("action", "states", "table"),
+    [(CANCEL_JOB, ["pending"], "job"), (REDRIVE_JOB, ["dead"], "archived_job"),
+     (REDRIVE_JOB, ["cancelled", "dead"], "archived_job")],
+)  # fmt: skip
+def test_a_bulk_action_reads_a_window_in_order(filled, action, states, table):
+    count = partial(preview_jobs, action, JobFilter(states=states, queue="default"), most=5, rows=BATCH)
+    assert 0 < count_rows_read(table, count) <= 50 * BATCH
 
 
 def test_each_statement_has_something_to_find(gateway, filled):
     """Otherwise the plan checks above would pass trivially."""
-    for name, params, _ in STATEMENTS + WINDOWS:
+    for name, params, _ in STATEMENTS:
         with gateway.connection.transaction(force_rollback=True):
             assert gateway.send(name, params).rowcount, name

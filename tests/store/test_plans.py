@@ -74,7 +74,7 @@ def test_every_statement_has_a_batch_to_work_on_in_this_state(environment):
         "find_expired_leases": BATCH, "insert_job": 1, "insert_jobs": 1, "expire_jobs": BATCH, "find_job": 1,
         "find_recorded_claims": BATCH, "find_overdue_jobs": 0, "cancel_jobs": 0, "request_cancels": 1,
         "record_progress": 0, "record_step": 1, "find_steps": STEPS, "lock_jobs": BATCH, "lock_archived_jobs": BATCH,
-        "lock_matching_jobs": BATCH, "find_job_window": 1, "run_jobs_now": 0, "release_jobs": 0,
+        "run_jobs_now": 0, "release_jobs": 0,
         "set_job_priorities": 0, "move_jobs": 0, "redrive_jobs": 0, "prefetch_jobs": BATCH, "acknowledge_successes": 0,
     }  # fmt: skip
     assert answers["promote_jobs"][0][0] == BATCH

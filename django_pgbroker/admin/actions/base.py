@@ -1,6 +1,7 @@
 """``ActionAdmin``, which adds actions for one object, for selected rows and for all rows that match the filters."""
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any, ClassVar, override
 
 from admin_extra_buttons.mixins import ExtraButtonsMixin
@@ -18,24 +19,16 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.actions.buttons import add_button, submit_once
-from django_pgbroker.admin.actions.selection import (
-    Selection,
-    describe_filter,
-    describe_gone,
-    describe_inexact_count,
-    read_filter,
-    select_jobs,
-)
+from django_pgbroker.admin.actions.selection import Selection, describe_gone, select_jobs
 from django_pgbroker.admin.base import ReadOnlyAdmin
 from django_pgbroker.admin.display import is_id
-from django_pgbroker.admin.filters import RunGroupFilter
 from django_pgbroker.admin.pagination import AFTER, BEFORE
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import REDRIVE_JOB, RETRY_JOB, RUN_JOB_NOW, actions_on
 from django_pgbroker.domain.errors import PgbrokerError
+from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.actions.permissions import user_can
-from django_pgbroker.presenters.text import format_counted
 
 #: The actions that do the same as this one for some states. It is offered only to users who can't use those.
 _REPLACED_BY = {RETRY_JOB.name: (REDRIVE_JOB, RUN_JOB_NOW)}
@@ -129,15 +122,11 @@ class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
 
     def get_matching_error(self, request: HttpRequest) -> str:
         """Return why this request can't act on all matching rows, or an empty string if it can."""
-        if request.GET.get("q"):
-            return _("Actions on all matching jobs use filters, not a search. Nothing was changed.")
         known = {*self.filter_names(), "q", BEFORE, AFTER, ERROR_FLAG}
         if unknown := sorted(set(request.GET) - known):
             return _("Unknown filter “%(name)s”. Nothing was changed. Choose a filter on the list.") % {
                 "name": unknown[0][:40]
             }
-        if request.GET.get(RunGroupFilter.parameter_name):
-            return _("To act on all jobs in a run group, use the buttons on the run group's page. Nothing was changed.")
         if not self.is_filtered(request):
             return _("This action would apply to all %(items)s. Nothing was changed. Choose a filter first.") % {
                 "items": self.opts.verbose_name_plural
@@ -211,12 +200,21 @@ class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
         """Return the URL of the page that shows the object now, or ``None`` if there is none."""
         return None if self.get_object(request, str(pk)) is None else self.page_url(pk)
 
+    def describe_missing(self, request: HttpRequest, pk: int) -> str:
+        """Return the message for an action on an object that is no longer in this list."""
+        return _("Nothing was changed, because this %(type)s no longer exists.") % {"type": self.opts.verbose_name}
+
+    def report_missing(self, request: HttpRequest, pk: int) -> HttpResponse:
+        """Answer an action on an object that is no longer in this list."""
+        self.message_user(request, self.describe_missing(request, pk), messages.ERROR)
+        return HttpResponseRedirect(self.find_page_url(request, pk) or self.list_url())
+
     def object_action_view(self, request: HttpRequest, action: Action, pk: int) -> HttpResponse:
-        """Handle a button on a detail page. If the row is gone, redirect to that page, which reports it."""
+        """Handle a button on a detail page."""
         from django_pgbroker.admin.actions.confirmation import confirm_or_perform
 
         if (row := self.find_permitted(request, action, pk)) is None:
-            return HttpResponseRedirect(self.page_url(pk))
+            return self.report_missing(request, pk)
         next_url = request.GET.get("next")
         if not url_has_allowed_host_and_scheme(next_url, allowed_hosts=None):
             next_url = None
@@ -225,13 +223,17 @@ class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
             self.describe_row(row),
             next_url or self.page_url(pk),
             subject=row,
+            objects=[row],
             short=self.describe_row_briefly(row),
             remark=self.get_confirmation_note(action, row),
         )
         if refusal := self.get_refusal(action, row):
             self.message_user(request, refusal, messages.ERROR)
             return HttpResponseRedirect(selection.back_url)
-        response = confirm_or_perform(self, request, action, selection)
+        if isinstance(selection.target, JobFilter):
+            response = self._confirm_matching(request, action, selection.target, selection.back_url, selection.remark)
+        else:
+            response = confirm_or_perform(self, request, action, selection)
         if response.status_code == 302:
             return HttpResponseRedirect(next_url or self.find_page_url(request, pk) or self.list_url())
         return response
@@ -246,54 +248,60 @@ class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
         rows = list(self.get_queryset(request).filter(pk__in=ids).defer(*self.list_defer).order_by("pk"))
         gone = len(ids) - len(rows)
         if gone and (CONFIRMED in request.POST or not rows):
-            self.message_user(request, describe_gone(gone), messages.WARNING)
+            unchanged = "" if rows else f" {_('Nothing was changed.')}"
+            self.message_user(request, describe_gone(gone) + unchanged, messages.WARNING)
         if not rows:
             return None
         selection = self.select_rows(rows, gone, request.get_full_path(), action.slug)
-        return confirm_or_perform(self, request, action, selection)
+        return confirm_or_perform(self, request, action, replace(selection, objects=rows))
 
     def select_rows(self, rows: list[Any], gone: int, back_url: str, slug: str) -> Selection:
         """Describe the selected rows for the confirmation page."""
         return select_jobs(rows, gone, self.kind, back_url, slug)
 
+    def read_job_filter(self, request: HttpRequest, states: frozenset[JobState]) -> JobFilter:
+        """Return the filter for the listed jobs in ``states``, or raise ``PgbrokerError``."""
+        raise NotImplementedError
+
     def matching_action_view(self, request: HttpRequest, action: Action) -> HttpResponse:
         """Handle a button above the list, which acts on all rows that match the filters."""
-        from django_pgbroker.admin.actions.confirmation import confirm_or_perform
-        from django_pgbroker.operations.actions.job_selection import Matches, count_matching
-
         self.require(request, action)
         if problem := self.get_matching_error(request):
             self.message_user(request, problem, messages.ERROR)
             return HttpResponseRedirect(self.list_url())
-        filters = {name: request.GET[name] for name in self.filter_names() if name in request.GET}
-        states = self.listed_states(request) & action.filter_states
-        if not states:
+        # As in a JobFilter, cancelled and expired jobs are only included if the user has chosen their state.
+        listed = self.listed_states(request)
+        if not (states := listed & action.matched_states or listed & action.filter_states):
             message = _("The “%(action)s” action does not apply to jobs in this state. Nothing was changed.") % {
                 "action": _(action.label)
             }
             self.message_user(request, message, messages.WARNING)
             return HttpResponseRedirect(self.list_url())
         try:
-            job_filter = read_filter(states, filters)
-            matches = count_matching(action, job_filter)
+            job_filter = self.read_job_filter(request, states)
         except PgbrokerError as error:
             self.message_user(request, str(error), messages.ERROR)
             return HttpResponseRedirect(self.list_url())
         back = request.GET.copy()
         for position in (BEFORE, AFTER):
             back.pop(position, None)
-        if matches == Matches(0, is_exact=True):
-            self.message_user(request, _("No jobs match the filters. Nothing was changed."), messages.WARNING)
-            return HttpResponseRedirect(self.list_url(back))
-        selection = Selection(
-            job_filter,
-            describe_filter(job_filter, matches, self.kind),
-            self.list_url(back),
-            short=format_counted(matches.count, self.kind) if matches.is_exact else "",
-            remark=describe_inexact_count(matches),
-            is_many=True,
+        return self._confirm_matching(request, action, job_filter, self.list_url(back))
+
+    def _confirm_matching(
+        self, request: HttpRequest, action: Action, job_filter: JobFilter, back_url: str, note: str = ""
+    ) -> HttpResponse:
+        from django_pgbroker.admin.actions.confirmation import confirm_or_perform
+        from django_pgbroker.admin.actions.matches import select_matches
+
+        kind = "dead letter" if (job_filter.chosen_states or action.matched_states) == {JobState.DEAD} else self.kind
+        try:
+            selection = select_matches(request, action, job_filter, kind, back_url)
+        except PgbrokerError as error:
+            self.message_user(request, str(error), messages.WARNING)
+            return HttpResponseRedirect(back_url)
+        return confirm_or_perform(
+            self, request, action, replace(selection, remark=f"{selection.remark} {note}".rstrip())
         )
-        return confirm_or_perform(self, request, action, selection)
 
 
 def with_actions[S: type[ActionAdmin]](subject: str) -> Callable[[S], S]:

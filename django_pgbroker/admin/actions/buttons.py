@@ -24,6 +24,7 @@ from django.utils.html import format_html
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
+from django_pgbroker.admin.actions.shown import SHOWN, Shown, hash_versions
 from django_pgbroker.admin.display import link
 from django_pgbroker.admin.pagination import AFTER, BEFORE
 from django_pgbroker.domain.action_types import Action
@@ -57,7 +58,7 @@ def submit_once[R](
     limited_view = limiting_lock_waits()(view)
     if not request.POST.get(TOKEN):
         return limited_view()
-    values = sorted(item for item in request.POST.lists() if item[0] != "csrfmiddlewaretoken")
+    values = sorted(item for item in request.POST.lists() if item[0] not in {"csrfmiddlewaretoken", SHOWN})
     submission = Submission(json.dumps([str(request.user.pk), request.get_full_path(), values]))
     setattr(request, _REQUEST_ATTRIBUTE, submission)
     try:
@@ -99,6 +100,11 @@ class PostButton(StandardButton):
     @property
     def token_input(self) -> str:
         return token_input()
+
+    @property
+    def shown_input(self) -> str:
+        action = self.handler.config.get("action")
+        return Shown(hash_versions(action, [self.original])).as_input() if action and self.original else ""
 
     @property
     def is_apart(self) -> bool:

@@ -1,5 +1,6 @@
 """The confirmation page of an action: show its form, call its function and report the result as admin messages."""
 
+from datetime import datetime
 from functools import partial
 from typing import Any
 
@@ -16,13 +17,16 @@ from django.utils.translation import ngettext
 from django_pgbroker.admin.actions.buttons import record_result, token_input
 from django_pgbroker.admin.actions.forms import ActionForm
 from django_pgbroker.admin.actions.selection import Selection, describe_more
+from django_pgbroker.admin.actions.shown import Outdated, Shown, hash_versions
 from django_pgbroker.admin.display import link
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.action_report import ActionReport, RefusalKind
 from django_pgbroker.domain.action_types import Action
-from django_pgbroker.domain.errors import NotPermitted, PgbrokerError
-from django_pgbroker.domain.job_filter import JobFilter
+from django_pgbroker.domain.errors import ActionRefused, GroupNotFound, NotPermitted, PgbrokerError, ScheduleNotFound
 from django_pgbroker.models import Job, RunGroup
+from django_pgbroker.operations.actions.job_matcher import Preview
 from django_pgbroker.operations.actions.results import ResultText, apply_to_each, load_function
+from django_pgbroker.operations.queries.lookups import read_clock
 from django_pgbroker.presenters.text import format_count, format_counted, job_label, run_group_label
 
 #: Further refusals are only counted.
@@ -33,6 +37,8 @@ CONFIRMED = "confirmed"
 
 #: A longer button label is replaced by the action's name.
 _MAX_BUTTON_LENGTH = 32
+
+_FINAL_ERRORS = (Outdated, ActionRefused, GroupNotFound, ScheduleNotFound)
 
 TEMPLATE = "django_pgbroker/admin/confirmation.html"
 
@@ -73,35 +79,47 @@ def show_result(
 def confirm_or_perform(model_admin: Any, request: HttpRequest, action: Action, selection: Selection) -> HttpResponse:
     """Handle the POST of a button or list action. The caller has checked the user's permission."""
     make_form = partial(
-        ActionForm, action=action, subject=selection.subject, is_filter=isinstance(selection.target, JobFilter)
+        ActionForm, action=action, subject=selection.subject, is_filter=isinstance(selection.target, Preview)
     )
-    needs_confirmation = selection.is_many or action.tone or action.needs_reason or action.parameters
-    if needs_confirmation and CONFIRMED not in request.POST:
-        return _render_confirmation(model_admin, request, action, selection, make_form(initial=selection.initial))
-    form = make_form(request.POST)
-    if not form.is_valid():
-        return _render_confirmation(model_admin, request, action, selection, form)
-    reason = form.cleaned_data["reason"] or None
-    call = partial(
-        load_function(action, in_admin=True), **form.values(), actor=request.user, reason=reason, source="ui"
-    )
+    is_plain = not (selection.is_many or action.tone or action.needs_reason or action.takes_reason or action.parameters)
+    is_submitted = is_plain or CONFIRMED in request.POST
+    form = make_form(request.POST) if is_submitted else make_form(initial=selection.initial)
     try:
-        if selection.target is None:
-            result = call()
-        elif isinstance(selection.target, list) and action.subject != "job":
-            result = apply_to_each(action, call, selection.target, {PgbrokerError: RefusalKind.WRONG_STATE})
-        else:
-            result = call(selection.target)
+        shown = Shown.read(request)
+        shown.check(model_admin, action, selection.objects, selection.objects)
+        if not form.is_valid():
+            return _render_confirmation(model_admin, request, action, selection, form)
+        options = form.values() | {"actor": request.user, "reason": form.cleaned_data["reason"] or None}
+        if action.takes_cutoff and shown.at:
+            options["finished_before"] = datetime.fromisoformat(shown.at)
+        with shown.unchanged(model_admin, action, selection.objects):
+            result = _perform(action, selection.target, options)
     except NotPermitted as error:
         raise PermissionDenied(str(error)) from error
     except PgbrokerError as error:
-        if CONFIRMED in request.POST:
+        # Only an error that other values could avoid leads back to the form.
+        if CONFIRMED in request.POST and not isinstance(error, _FINAL_ERRORS):
             form.add_error(None, str(error))
             return _render_confirmation(model_admin, request, action, selection, form)
         model_admin.message_user(request, str(error), messages.ERROR)
     else:
         show_result(model_admin, request, action, selection.phrase, result)
     return HttpResponseRedirect(selection.back_url)
+
+
+def _perform(action: Action, target: Any, options: dict[str, Any]) -> object:
+    call = partial(load_function(action, in_admin=True), **options, source="ui")
+    if target is None:
+        return call()
+    if isinstance(target, list) and action.subject != "job":
+        return apply_to_each(action, call, target, {PgbrokerError: RefusalKind.WRONG_STATE})
+    return call(target)
+
+
+def _describe_shown(request: HttpRequest, action: Action, selection: Selection) -> Shown:
+    preview = selection.target.as_json() if isinstance(selection.target, Preview) else None
+    at = (Shown.read(request).at or read_clock(current_database()).isoformat()) if action.takes_cutoff else None
+    return Shown(hash_versions(action, selection.objects), preview, at)
 
 
 def _render_confirmation(
@@ -118,6 +136,7 @@ def _render_confirmation(
         "action": action,
         "consequence": _(action.consequence),
         "token_input": token_input(request),
+        "shown_input": _describe_shown(request, action, selection).as_input(),
         "choice": selection,
         "form": form,
         "confirmed": CONFIRMED,

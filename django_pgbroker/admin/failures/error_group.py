@@ -12,7 +12,7 @@ from django.http import HttpRequest
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
-from django.utils.translation import gettext_lazy, ngettext
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.access import Viewer
 from django_pgbroker.admin.actions.base import ActionAdmin, with_actions
@@ -22,7 +22,6 @@ from django_pgbroker.admin.display import NOTHING, badge, is_id, relative_time, 
 from django_pgbroker.admin.failures.error_names import parse_fingerprint, with_job_types
 from django_pgbroker.admin.filters import BooleanFilter, JobTypeFilter, QueueFilter
 from django_pgbroker.admin.pagination import Key, KeysetChangeList
-from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.timestamps import from_microseconds, to_microseconds
 from django_pgbroker.domain.validation import read_fingerprint, write_fingerprint
@@ -180,18 +179,6 @@ class ErrorGroupAdmin(ActionAdmin):
 
     def describe_row_briefly(self, row: ErrorGroup) -> str:
         return _("this error group")
-
-    def get_confirmation_note(self, action: Action, row: ErrorGroup) -> str:
-        """Report how many dead letters the action applies to."""
-        if action.subject != "job":
-            return ""
-        return ngettext(
-            "This error group had %(count)s dead letter a few seconds ago. More than 2,000 are processed by a"
-            " background job that reports its progress.",
-            "This error group had %(count)s dead letters a few seconds ago. More than 2,000 are processed by "
-            "a background job that reports its progress.",
-            row.dead_count,
-        ) % {"count": format_count(row.dead_count)}
 
     def get_heading(self, obj: ErrorGroup) -> str:
         return str(obj)

@@ -19,7 +19,7 @@ from django.utils.text import capfirst
 from django.utils.translation import gettext as _
 
 from django_pgbroker.admin.access import can_view_executions
-from django_pgbroker.admin.base import ReadOnlyAdmin, Rows
+from django_pgbroker.admin.base import Rows
 from django_pgbroker.admin.celery_tasks import TaskEnvelope
 from django_pgbroker.admin.filters import ConditionFilter
 from django_pgbroker.admin.job_list.filters import ANY_TIME, JOB_FILTERS, PERIODS, SEARCH_PERIOD, within
@@ -35,6 +35,7 @@ from django_pgbroker.models.index_scan import has_id
 from django_pgbroker.models.jobs import PREFETCHED_HELP
 from django_pgbroker.models.managers import Left
 from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.operations.queries.job_conditions import has_error
 from django_pgbroker.operations.queries.job_finder import (
     CLAIMED,
     FIRST,
@@ -54,7 +55,7 @@ _MODELS: dict[str, list[Any]] = {"live": [Job], "finished": [ArchivedJob], "dead
 ARCHIVE_SCALE = 10
 #: A tenant with this few live jobs has them read by ID. Filling a page in ID order could read the whole table.
 _FEW_JOBS = 2_000
-_PARAMETERS = {*TAB_PARAMETERS, *(each.parameter_name for each in JOB_FILTERS)}
+_PARAMETERS = {*TAB_PARAMETERS, "fingerprint", *(each.parameter_name for each in JOB_FILTERS)}
 _ID_FILTERS = ("queue", "job_type", "tenant", "run_group")
 _MIXED_COLUMNS = ["number", "state_badge", "summary", "queue", "attempts", "enqueued", "ending"]
 
@@ -95,7 +96,7 @@ class JobChangeList(KeysetChangeList):
     def get_queryset(self, request: HttpRequest, exclude_parameters: Any = None) -> Rows:
         """Apply the filters. The finder does the search, unless a subclass of the admin has its own."""
         query = self.query = self.query.strip()
-        if query and type(self.model_admin).get_search_results is ReadOnlyAdmin.get_search_results:
+        if query and self.model_admin.has_standard_search:
             self.search, self.query = JobSearch(parse_search(query), can_view_executions(request)), ""
         rows = super().get_queryset(request, exclude_parameters)
         self.query = query
@@ -176,7 +177,7 @@ class JobChangeList(KeysetChangeList):
 
     def _read_criteria(self) -> Criteria:
         params = self.active_filters
-        names = params.keys() - {*TAB_PARAMETERS, "since"}
+        names = params.keys() - {*TAB_PARAMETERS, "since", "fingerprint"}
         filters = [
             each for each in self.filter_specs if isinstance(each, ConditionFilter) and each.parameter_name in names
         ]
@@ -187,7 +188,9 @@ class JobChangeList(KeysetChangeList):
             found = Q(*(each.condition(str(each.value()), model) for each in filters))
             if not (is_live and self.search):
                 found &= within(params.get("since", ANY_TIME), "created_at" if is_live else "finished_at")
-            return found & Q(fingerprint=fingerprint) if table == "dead" and fingerprint is not None else found
+            if fingerprint is not None and table != "finished":
+                found &= has_error(fingerprint, is_live=is_live, can_view_executions=can_view_executions(self.request))
+            return found
 
         ids: dict[str, Any] = {f"{name}_id": int(params[name]) for name in _ID_FILTERS if name in params}
         return Criteria(
@@ -325,7 +328,8 @@ class JobChangeList(KeysetChangeList):
         period = self.active_filters.get("since", self.default_period)
         if not self.search or period == ANY_TIME:
             return None
-        return {"label": PERIODS[period][1], "widen_query": self.get_query_string({"since": ANY_TIME})}
+        widen_query = self.get_query_string({"since": ANY_TIME})
+        return {"label": PERIODS[period][1], "widen_query": widen_query, "is_default": "since" not in self.params}
 
     def search_params(self) -> list[tuple[str, Any]]:
         return [(name, value) for name, value in self.params.items() if name not in {"q", *TAB_PARAMETERS}]

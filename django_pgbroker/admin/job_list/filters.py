@@ -21,8 +21,10 @@ from django_pgbroker.admin.filters import (
     QueueFilter,
     RunGroupFilter,
 )
+from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.job_search import SEARCH_DAYS
 from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.validation import read_fingerprint
 from django_pgbroker.models import Execution, Job, Tenant, Worker
 from django_pgbroker.models.clock import ago
 from django_pgbroker.models.jobs import PREFETCHED
@@ -106,7 +108,7 @@ class OverdueFilter(ConditionFilter):
 
     @cached_property
     def _ids(self) -> list[int]:
-        from django_pgbroker.operations.queries.job_list import list_overdue_ids
+        from django_pgbroker.operations.queries.job_conditions import list_overdue_ids
 
         return list_overdue_ids(Job.objects.all().db)
 
@@ -130,12 +132,31 @@ class WorkerFilter(LinkedFilter):
     names = Worker
 
     def condition(self, value: str, model: Any) -> Q:
-        from django_pgbroker.operations.queries.job_search import NEVER, attempts, has_row
+        from django_pgbroker.operations.queries.job_conditions import has_worker
 
         condition = super().condition(value, model)
-        if model in (Job, Execution):
+        if model is Execution:
             return condition
-        return has_row(attempts().filter(condition)) if can_view_executions(self.request) else NEVER
+        return has_worker(int(value), is_live=model is Job, can_view_executions=can_view_executions(self.request))
+
+
+class LastErrorFilter(ConditionFilter):
+    """Live jobs whose last failed attempt had an error. Its page links here, and there is no menu until then."""
+
+    title = _("error group")
+    parameter_name = "fingerprint"
+
+    def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
+        return [(value, value) for value in filter(None, [self.value()])]
+
+    def condition(self, value: str, model: Any) -> Q:
+        from django_pgbroker.operations.queries.job_conditions import has_error
+
+        try:
+            fingerprint = read_fingerprint(value)
+        except InvalidOption as error:
+            raise IncorrectLookupParameters(error) from error
+        return has_error(fingerprint, is_live=model is Job, can_view_executions=can_view_executions(self.request))
 
 
 JOB_FILTERS = (

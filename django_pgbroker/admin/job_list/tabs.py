@@ -15,7 +15,7 @@ from django_pgbroker.presenters.text import format_count
 ALL_STATES = TABLE_STATES["live"] | FINISHED_STATES
 
 #: The parameters that belong to one tab. Other tabs and a new search drop them.
-TAB_PARAMETERS = ("state", "prefetched", "fingerprint")
+TAB_PARAMETERS = ("state", "prefetched")
 
 
 class Count(NamedTuple):

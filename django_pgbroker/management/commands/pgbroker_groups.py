@@ -20,8 +20,9 @@ from django_pgbroker.management.output.run_groups import (
     write_group_detail,
 )
 from django_pgbroker.management.output.text import write_json, write_rows
-from django_pgbroker.operations.actions.job_selection import Matches
+from django_pgbroker.operations.actions.job_matcher import Matches
 from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
+from django_pgbroker.operations.queries.lookups import read_clock
 from django_pgbroker.operations.workflows.dependency_graph import MAX_NODES, read_group_graph, read_job_graph
 from django_pgbroker.operations.workflows.group_overview import find_group, list_groups
 
@@ -133,9 +134,11 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
         if not options.action.states:
             self.change_one(options, call)
             return
+        if options.action.takes_cutoff:
+            call = partial(call, finished_before=read_clock(options.database))
         counts = find_group(options.target, tenant=options.tenant, using=options.database).overview.counts
         count = counts.open if options.action is actions.CANCEL_GROUP else counts.finished - counts.completed
-        self.change_many(options, call, Matches(count, counts.is_exact), self.describe_target(options))
+        self.change_many(options, call, lambda: Matches(count, counts.is_exact), self.describe_target(options))
 
     def _paint(self, state: str) -> str:
         if state in {"completed", "sent"}:

@@ -72,7 +72,7 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
 """
 
     def add_arguments(self, parser: CommandParser) -> None:
-        purpose = "List jobs, newest first. By default, only unfinished jobs are listed."
+        purpose = "List jobs, newest first. Without --search, only unfinished jobs are listed by default."
         examples = [
             "--state running --state pending",
             "--state dead --type shop.charge --finished-after 24h --json",
@@ -81,16 +81,8 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
             "--group daily-2026-11-30",
         ]
         listing = self.add_subcommand(parser, "list", self.list_matching, purpose, examples)
-        listing.add_argument(
-            "--search",
-            metavar="TEXT",
-            help="Search jobs in every state, as the admin does: by ID, queue, order_id=42, or part of a type, tag, "
-            "error, correlation ID or argument.",
-        )
         add_filter_options(listing)
         listing.add_argument("--finished", action="store_true", help="List finished jobs instead of unfinished jobs.")
-        text = "List the jobs in this run group (name, ID or #ID)."
-        listing.add_argument("--group", metavar="GROUP", help=text)
         add_paging_options(listing)
         self.add_read_options(listing)
         purpose = "Show a job's state, why it is waiting, its arguments, timeline and dependencies."
@@ -134,13 +126,12 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
 
     def list_matching(self, options: Namespace) -> None:
         job_filter, is_search = read_filter(options), options.search is not None
-        find = partial(search_jobs, options.search) if is_search else list_jobs
+        find = search_jobs if is_search else list_jobs
         page = find(
             job_filter,
             is_finished=options.finished,
             before=options.after,
             limit=options.limit,
-            group=options.group,
             using=options.database,
         )
         if options.json:
@@ -150,7 +141,9 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
             write_rows(
                 self.stdout, FINISHED_COLUMNS, rows, empty="No jobs found.", optional_columns=("created", "attempt")
             )
-        elif options.finished or any(state in _FINISHED for state in options.state or ()):
+        elif not _FINISHED.isdisjoint(options.state or ()) or (
+            not options.state and (options.finished or options.fingerprint is not None)
+        ):
             rows = [finished_row(job) for job in page.rows]
             write_rows(
                 self.stdout,
@@ -170,11 +163,11 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
             )
         write_next_page_hint(self.stderr, page)
         if is_search and not (page.rows or options.json):
-            is_filtered = job_filter != JobFilter() or options.group or options.finished
+            is_filtered = job_filter != JobFilter(search=options.search) or options.finished
             self.stderr.write(_SEARCH_HINT + (" The other options may also hide results." if is_filtered else ""), str)
-        has_finished = not options.state or not _FINISHED.isdisjoint(options.state)
+        has_finished = not options.state or not (_FINISHED - {"dead"}).isdisjoint(options.state)
         if is_search and has_finished and has_default_period(read_search(options.search), job_filter):
-            hint = f"Jobs that finished over {SEARCH_DAYS} days ago match only by ID or whole tag."
+            hint = f"After {SEARCH_DAYS} days, finished jobs other than dead letters match only by ID or whole tag."
             self.stderr.write(f"{hint} To search further back, pass --finished-after, such as 90d.", str)
 
     def show(self, options: Namespace) -> None:

@@ -2,7 +2,6 @@
 
 from argparse import Namespace
 from dataclasses import asdict
-from functools import partial
 from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
@@ -11,9 +10,7 @@ from django_pgbroker.domain import actions
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import UnknownQueue
 from django_pgbroker.domain.formatting import describe_seconds
-from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.names import suggest
-from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.text import make_printable
 from django_pgbroker.management.action_command import ActionCommand, Call
 from django_pgbroker.management.errors import ExitCode
@@ -22,7 +19,6 @@ from django_pgbroker.operations.actions.permissions import require
 from django_pgbroker.operations.actions.queues import QueueChange, read_ageing
 from django_pgbroker.operations.actions.results import ResultText
 from django_pgbroker.operations.actors import read_actor
-from django_pgbroker.operations.broker_queues import check_applies
 from django_pgbroker.operations.queries.overview import QueueOverview, describe_count, list_queues
 
 _COLUMNS = (
@@ -75,11 +71,6 @@ manage.py pgbroker_queues purge mail --dry-run
             write_json(self.stdout, {"queues": [asdict(queue) | {"is_paused": queue.is_paused} for queue in queues]})
         else:
             write_rows(self.stdout, _COLUMNS, [_row(queue) for queue in queues], empty="No queues yet.")
-
-    def perform_purge(self, options: Namespace, call: Call) -> None:
-        check_applies(options.action, options.target)
-        pending = JobFilter(states=(JobState.PENDING.label,), queue=options.target)
-        self.change_many(options, partial(call, options.target), pending)
 
     def perform_set(self, options: Namespace, call: Call) -> None:
         """Change the ageing. A dry run only compares it, because reordering in a transaction would block the jobs."""

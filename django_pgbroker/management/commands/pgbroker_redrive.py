@@ -11,7 +11,7 @@ from django_pgbroker.management.options.jobs import add_selection
 
 
 class Command(ActionCommand):
-    id_options = ("ids",)
+    id_options = ("ids", "group")
     help = (
         "Return dead letters to their queues. The jobs keep their IDs, history and steps. Filters match dead letters "
         "by default; use --state to redrive cancelled or expired jobs. Large redrives run in a background job that "

@@ -1,17 +1,14 @@
 """Apply an action to all jobs that match a filter, with one transaction per batch."""
 
 import time
-from collections.abc import Callable
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from itertools import batched
 
-from django_pgbroker.domain.action_report import ActionReport
-from django_pgbroker.domain.job_filter import JobFilter
-from django_pgbroker.domain.states import LIVE_STATES
+from django_pgbroker.domain.action_report import ActionReport, Refusal, RefusalKind
 from django_pgbroker.operations.actions.job_batch import BATCH, JobChange
-from django_pgbroker.store.job_locks import Cutoff, LockedJob, find_window, lock_matching_jobs
-
-#: The number of rows that one step scans, whether or not they match.
-_WINDOW = 20_000
+from django_pgbroker.operations.actions.job_matcher import JobMatcher
+from django_pgbroker.store.job_locks import LockedJob, lock_jobs
 
 
 @dataclass(frozen=True)
@@ -34,67 +31,51 @@ class Throttle:
 
 @dataclass
 class BulkChange:
-    """An action on all jobs that match a filter.
+    """An action on all jobs that a matcher finds.
 
     Attributes:
-        job_filter: Its states are either all live or all finished.
-        cutoff: The time of the request. Later jobs are skipped, so that no job is changed twice.
         on_step: Receives the report so far between transactions. It can raise an exception to stop.
     """
 
     change: JobChange
-    job_filter: JobFilter
-    cutoff: Cutoff
+    matcher: JobMatcher
     throttle: Throttle = Throttle()
     on_step: Callable[[ActionReport], None] = lambda _report: None
 
     def run(self, after: int = 0) -> ActionReport:
         """Change the jobs with IDs above ``after``. After an error, earlier batches stay committed."""
         report = ActionReport(self.change.action.name)
-        job_filter, until = self._apply_cutoff()
-        while (
-            window_end := find_window(
-                self.change.gateway, job_filter, self.change.source_states, after=after, until=until, rows=_WINDOW
-            )
-        ) is not None:
-            while after < window_end:
-                self.on_step(report)
+        for window in self.matcher.find_oldest(after):
+            self.on_step(report)
+            for ids in batched(window, self.throttle.batch):
                 began_at = time.monotonic()
-                batch = _Batch(self, job_filter, after, window_end)
-                batch_report = self.change.change_locked(batch.lock, last_id=batch.get_last_id)
+                batch_report = self._change(ids)
                 report += batch_report
-                after = batch.last_id
                 self.throttle.wait_after(batch_report.changed, began_at)
+                self.on_step(report)
         return report
 
-    def _apply_cutoff(self) -> tuple[JobFilter, int | None]:
-        if self.change.source_states <= LIVE_STATES:
-            return self.job_filter, self.cutoff.job_id
-        before = self.job_filter.finished_before
-        return replace(self.job_filter, finished_before=min(before, self.cutoff.at) if before else self.cutoff.at), None
+    def _change(self, ids: Sequence[int]) -> ActionReport:
+        others: dict[int, LockedJob | None] = {}
 
+        def lock() -> list[LockedJob]:
+            locked = {job.id: job for job in lock_jobs(self.change.gateway, ids)}
+            matching = self.matcher.check(list(locked))
+            others.clear()
+            others.update({each: locked.get(each) for each in ids if each not in matching})
+            return [job for job in locked.values() if job.id in matching]
 
-@dataclass
-class _Batch:
-    """The next batch of jobs in a window of IDs."""
+        report = self.change.change_locked(lock, last_id=lambda: ids[-1])
+        if self.matcher.preview.ids is None:
+            return report
+        # The confirmation counted these jobs, so the report accounts for them.
+        refusals = tuple(self._refuse(job_id, job) for job_id, job in others.items())
+        return report + ActionReport(report.action, refused=len(refusals), refusals=refusals)
 
-    bulk: BulkChange
-    job_filter: JobFilter
-    after: int
-    window_end: int
-    last_id: int = 0
-
-    def lock(self) -> list[LockedJob]:
-        locked = lock_matching_jobs(
-            self.bulk.change.gateway,
-            self.job_filter,
-            self.bulk.change.source_states,
-            after=self.after,
-            until=self.window_end,
-            batch=self.bulk.throttle.batch,
-        )
-        self.last_id = locked[-1].id if len(locked) == self.bulk.throttle.batch else self.window_end
-        return locked
-
-    def get_last_id(self) -> int:
-        return self.last_id
+    def _refuse(self, job_id: int, job: LockedJob | None) -> Refusal:
+        if job is None:
+            return Refusal(job_id, RefusalKind.NOT_FOUND, "no longer exists")
+        if job.state in self.change.source_states:
+            return Refusal(job_id, RefusalKind.UNCHANGED, "changed since the confirmation")
+        kind = RefusalKind.FINISHED if job.state.is_finished else RefusalKind.WRONG_STATE
+        return Refusal(job_id, kind, f"now {job.state.label}")

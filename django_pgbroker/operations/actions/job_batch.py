@@ -62,6 +62,7 @@ class JobChange:
         options: The action's options, as strict JSON.
         states: The states of the jobs to change. Defaults to all states that the action applies to.
         audit_target: Additional keys for the audit entry's target, such as the filter or the background job.
+        refuse: Returns the reasons, by ID, why some of the locked jobs must not be changed.
         audit_action: The action to record for each batch, if the whole change has its own audit entry.
     """
 
@@ -72,6 +73,7 @@ class JobChange:
     states: frozenset[JobState] = frozenset()
     audit_target: Mapping[str, Any] = field(default_factory=dict)
     audit_action: Action | None = None
+    refuse: Callable[[Sequence[LockedJob]], Mapping[int, str]] = lambda _jobs: {}
     _permitted: dict[tuple[str, str], bool] = field(default_factory=dict)
 
     def change_by_id(self, ids: Sequence[int]) -> ActionReport:
@@ -168,7 +170,7 @@ class JobChange:
             for job_id in ids
             if job_id not in found_ids
         ]
-        eligible = []
+        eligible, reasons = [], self.refuse(locked)
         for job in locked:
             if not self._is_permitted(job):
                 reason = f"no permission for queue {job.queue!r} of tenant {job.tenant!r}"
@@ -184,6 +186,8 @@ class JobChange:
             elif job.state not in self.source_states:
                 kind = RefusalKind.FINISHED if job.state.is_finished else RefusalKind.WRONG_STATE
                 refusals.append(Refusal(job.id, kind, describe_wrong_state(self.action, job.state)))
+            elif job.id in reasons:
+                refusals.append(Refusal(job.id, RefusalKind.UNCHANGED, reasons[job.id]))
             else:
                 eligible.append(job)
         return eligible, refusals

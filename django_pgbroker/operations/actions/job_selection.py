@@ -1,16 +1,17 @@
 """Apply an action to a selection of jobs: by ID, by filter, or through a background job."""
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import datetime, timedelta
-from functools import reduce
+from functools import partial, reduce
 from operator import add
-from typing import Any, NotRequired, Required, TypedDict
+from typing import Any, NotRequired, Required, TypedDict, Unpack
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.action_report import ActionReport
 from django_pgbroker.domain.action_types import Action
-from django_pgbroker.domain.actions import RETRY_JOB
+from django_pgbroker.domain.actions import PURGE_QUEUE, RETRY_JOB
 from django_pgbroker.domain.errors import InvalidOption, UnknownJobType, UnknownQueue
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.names import suggest
@@ -18,15 +19,20 @@ from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
 from django_pgbroker.operations.actions.bulk import BulkChange, Throttle
 from django_pgbroker.operations.actions.bulk_job import enqueue_bulk_job
 from django_pgbroker.operations.actions.job_batch import JobChange
+from django_pgbroker.operations.actions.job_matcher import JobMatcher, Matches, Preview
 from django_pgbroker.operations.actions.jobs_by_id import change_in_batches, perform_by_id, read_ids, wrapping_errors
 from django_pgbroker.operations.actions.permissions import require
-from django_pgbroker.operations.actors import ActorLike, read_actor
+from django_pgbroker.operations.actors import ActorLike, UserLike, read_actor
+from django_pgbroker.operations.broker_queues import check_applies
 from django_pgbroker.operations.databases import (
     alias_for_queue,
     is_same_database,
     on_each_database,
     open_caller_gateway,
 )
+from django_pgbroker.operations.queries.job_finder import read_search
+from django_pgbroker.operations.queries.job_search import JobSearch
+from django_pgbroker.operations.workflows.group_lookup import resolve_group
 from django_pgbroker.store import job_locks
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.names import Names, find_missing_names, find_queue_names
@@ -38,8 +44,9 @@ type Selection = int | Iterable[int] | JobFilter
 #: A filter that matches more jobs than this is applied by a background job.
 MAX_FOREGROUND_JOBS = 2_000
 
-#: The number of rows to scan when counting matches.
+#: The number of rows to scan when counting matches. A search reads their arguments, so it scans fewer.
 MAX_COUNTED_ROWS = 200_000
+MAX_SEARCHED_ROWS = 50_000
 
 
 class ActionKwargs(TypedDict, total=False):
@@ -60,22 +67,9 @@ class ActionKwargs(TypedDict, total=False):
     in_background: NotRequired[bool | None]
 
 
-@dataclass(frozen=True)
-class Matches:
-    """The number of jobs that a filter matches.
-
-    Attributes:
-        count: The matches among the scanned rows, up to one more than the requested maximum.
-        is_exact: Whether there are no other matches.
-    """
-
-    count: int
-    is_exact: bool
-
-
 def change_jobs(
     action: Action,
-    selection: Selection,
+    selection: Selection | Preview,
     options: Mapping[str, Any],
     *,
     actor: ActorLike | None = None,
@@ -89,6 +83,8 @@ def change_jobs(
         raise InvalidOption(f"{action.name} requires actor=, either a Django user or a name for the audit log.")
     requester = read_actor(actor, source, reason)
     require(requester, action)
+    preview = selection if isinstance(selection, Preview) else None
+    selection = selection.job_filter if isinstance(selection, Preview) else selection
     selected = selection if isinstance(selection, JobFilter) else read_ids(selection)
 
     def prepare(gateway: CallerGateway) -> JobChange:
@@ -97,13 +93,18 @@ def change_jobs(
             require(requester, action, queue=options["queue"])
         return JobChange(action, _resolve_times(gateway, options), requester, gateway)
 
+    def prepare_matching(job_filter: JobFilter, alias: str) -> tuple[JobChange, Preview]:
+        change = prepare(open_caller_gateway(alias))
+        change.audit_target = {"filter": _narrow(action, job_filter).as_json()}
+        return change, preview or _start_preview(action, job_filter, change.gateway, requester.user)
+
     with wrapping_errors(action):
         if isinstance(selected, JobFilter):
+            check_applies(action, selected.queue)
             queue = selected.queue or options.get("queue")
-            changes = on_each_database(
-                alias_for_queue(queue, using) if queue else using, lambda alias: prepare(open_caller_gateway(alias))
-            )
-            return reduce(add, [_change_matching(change, selected, in_background) for change in changes])
+            alias = alias_for_queue(queue, using) if queue else using
+            changes = on_each_database(alias, partial(prepare_matching, selected))
+            return reduce(add, [_change_matching(*each, in_background) for each in changes])
         if in_background:
             raise InvalidOption(
                 "in_background requires a JobFilter. Jobs selected by ID are always changed immediately."
@@ -111,30 +112,48 @@ def change_jobs(
         return perform_by_id(action, selected, using, lambda gateway, ids: change_in_batches(prepare(gateway), ids))
 
 
-def count_matching(
+def purge_jobs(selection: JobFilter | Preview, **kwargs: Unpack[ActionKwargs]) -> ActionReport:
+    """Like ``purge_queue()``, for the filter that ``PURGE_QUEUE`` selects."""
+    return change_jobs(PURGE_QUEUE, selection, {}, **kwargs)
+
+
+def preview_jobs(
     action: Action,
-    chosen: JobFilter,
+    chosen: JobFilter | Preview,
     *,
     most: int = MAX_FOREGROUND_JOBS,
-    rows: int = MAX_COUNTED_ROWS,
+    rows: int | None = None,
+    user: UserLike | None = None,
     using: str | None = None,
-) -> Matches:
-    """Count the jobs that an action would change, in bounded time regardless of the table size.
+) -> tuple[Preview, Matches]:
+    """Find and count the jobs that an action would change, in bounded time regardless of the table size.
 
     Args:
         action: An action on jobs.
-        chosen: The filter.
+        chosen: The filter, or an earlier preview to count again.
         most: The count to stop at.
         rows: The maximum number of rows to scan.
+        user: The user who would perform the action.
         using: The database alias. Defaults to the ``DATABASE`` setting.
 
     Raises:
         InvalidOption: The filter selects jobs that the action does not apply to.
         BrokerDatabaseError: A database error occurred.
     """
-    gateway = open_caller_gateway(alias_for_queue(chosen.queue, using))
+    job_filter = chosen.job_filter if isinstance(chosen, Preview) else chosen
+    gateway = open_caller_gateway(alias_for_queue(job_filter.queue, using))
     with wrapping_errors(action):
-        return _count(gateway, _narrow(action, chosen), read_states(action, chosen), most, rows)
+        preview = chosen if isinstance(chosen, Preview) else _start_preview(action, chosen, gateway, user)
+        found, is_exact = JobMatcher(preview, gateway.alias, user).find_newest(most, rows or count_rows(job_filter))
+    if is_exact and len(found) <= MAX_FOREGROUND_JOBS:
+        preview = replace(preview, ids=sorted(found))
+    states = {JobState(state): count for state, count in sorted(Counter(found.values()).items())}
+    return preview, Matches(len(found), is_exact, states)
+
+
+def count_rows(job_filter: JobFilter) -> int:
+    """Return how many rows a count scans by default."""
+    return MAX_COUNTED_ROWS if job_filter.search is None else MAX_SEARCHED_ROWS
 
 
 def read_states(action: Action, job_filter: JobFilter) -> frozenset[JobState]:
@@ -156,23 +175,39 @@ def read_states(action: Action, job_filter: JobFilter) -> frozenset[JobState]:
         raise InvalidOption("A filter cannot mix finished and unfinished states. Use a separate filter for each.")
     if states <= LIVE_STATES and job_filter.is_about_the_end:
         raise InvalidOption(
-            "error, error_class, fingerprint, finished_after and finished_before only apply to finished jobs. Remove "
-            "them or choose finished states."
+            "error, error_class, finished_after and finished_before only apply to finished jobs, and so does a "
+            "fingerprint without states. Remove them or choose other states."
         )
     return states
 
 
-def _change_matching(change: JobChange, job_filter: JobFilter, in_background: bool | None) -> ActionReport:
-    change.states = read_states(change.action, job_filter)
-    job_filter = _narrow(change.action, job_filter)
-    change.audit_target = {"filter": job_filter.as_json()}
+def _change_matching(change: JobChange, preview: Preview, in_background: bool | None) -> ActionReport:
+    change.states = preview.job_filter.chosen_states
+    matcher = JobMatcher(preview, change.gateway.alias, change.actor.user)
     throttle = Throttle(change.options.get("per_second"))
     if in_background is None:
-        in_background = throttle.per_second is not None or not _is_small(change, job_filter)
-    cutoff = job_locks.find_cutoff(change.gateway)
-    if in_background:
-        return enqueue_bulk_job(change, job_filter, cutoff)
-    return BulkChange(change, job_filter, cutoff, throttle).run()
+        in_background = throttle.per_second is not None or not _is_small(matcher)
+    return enqueue_bulk_job(change, preview) if in_background else BulkChange(change, matcher, throttle).run()
+
+
+def _start_preview(action: Action, job_filter: JobFilter, gateway: CallerGateway, user: UserLike | None) -> Preview:
+    """Settle everything about a filter that could mean something else later."""
+    states = tuple(sorted(state.label for state in read_states(action, job_filter)))
+    cutoff = job_locks.find_cutoff(gateway)
+    job_filter = replace(_narrow(action, job_filter), states=states)
+    if job_filter.run_group is not None:
+        job_filter = replace(job_filter, run_group=resolve_group(gateway, job_filter.run_group, job_filter.tenant).id)
+    if job_filter.search is not None and (by_id := read_search(job_filter.search).by_id):
+        job_filter = replace(job_filter, search=_read_number(Preview(job_filter, cutoff), by_id, gateway.alias, user))
+    return Preview(job_filter, cutoff)
+
+
+def _read_number(preview: Preview, by_id: JobSearch, alias: str, user: UserLike | None) -> str:
+    """As in the lists, a search for one number means the job with that ID if there is one, and otherwise a word."""
+    [term] = by_id.terms
+    as_id = replace(preview.job_filter, search=f"id:{term.job_id}")
+    is_id = JobMatcher(replace(preview, job_filter=as_id), alias, user).check([term.job_id or 0])
+    return f"id:{term.job_id}" if is_id else f'"{term.value}"'
 
 
 def _narrow(action: Action, job_filter: JobFilter) -> JobFilter:
@@ -181,15 +216,9 @@ def _narrow(action: Action, job_filter: JobFilter) -> JobFilter:
     return replace(job_filter, tried=True) if action is RETRY_JOB else job_filter
 
 
-def _is_small(change: JobChange, job_filter: JobFilter) -> bool:
-    return _count(change.gateway, job_filter, change.states, MAX_FOREGROUND_JOBS, MAX_COUNTED_ROWS).is_exact
-
-
-def _count(
-    gateway: CallerGateway, job_filter: JobFilter, states: frozenset[JobState], limit: int, rows: int
-) -> Matches:
-    found, is_complete = job_locks.count_matching(gateway, job_filter, states, limit=limit, rows=rows)
-    return Matches(found, is_complete and found <= limit)
+def _is_small(matcher: JobMatcher) -> bool:
+    preview = matcher.preview
+    return preview.ids is not None or matcher.find_newest(MAX_FOREGROUND_JOBS, count_rows(preview.job_filter))[1]
 
 
 def check_names(gateway: CallerGateway, selected: JobFilter | list[int], target: str | None = None) -> None:

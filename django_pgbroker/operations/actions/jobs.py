@@ -11,14 +11,11 @@ from django_pgbroker.domain.errors import (
     InvalidOption,
     show_value,
 )
-from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.names import check_queue_name
 from django_pgbroker.domain.options import resolve_priority
-from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.validation import Duration, read_duration, read_time
-from django_pgbroker.operations.actions.job_selection import ActionKwargs, Selection, change_jobs
+from django_pgbroker.operations.actions.job_selection import ActionKwargs, Selection, change_jobs, purge_jobs
 from django_pgbroker.operations.actions.jobs_by_id import raise_refusal, read_job_id
-from django_pgbroker.operations.broker_queues import check_applies
 from django_pgbroker.operations.enqueue.api import require_dict
 from django_pgbroker.operations.handles import JobHandle
 
@@ -155,6 +152,7 @@ def redrive_jobs(
 
     Args:
         selection: A job ID, up to 10,000 job IDs, or a `JobFilter`. A filter without `states` selects dead letters.
+            Discarded jobs can only be selected by ID.
         keep_attempts: Allow one more attempt instead of resetting the attempt count.
         force: Continue work whose failure has been handled. By default, a job is refused if it would resume a run group
             that has triggered `on_failed`, and a step whose failure was handled doesn't run again.
@@ -196,9 +194,7 @@ def purge_queue(queue: str, **kwargs: Unpack[ActionKwargs]) -> ActionReport:
     Raises:
         UnknownQueue: The queue does not exist. See `cancel_jobs()` for other exceptions.
     """
-    job_filter = JobFilter(states=(JobState.PENDING.label,), queue=queue)
-    check_applies(actions.PURGE_QUEUE, job_filter.queue)
-    return change_jobs(actions.PURGE_QUEUE, job_filter, {}, **kwargs)
+    return purge_jobs(actions.PURGE_QUEUE.select(queue), **kwargs)
 
 
 def edit_job(job_id: int, arguments: Mapping[str, object], **kwargs: Unpack[ActionKwargs]) -> ActionReport:

@@ -13,7 +13,7 @@ from django_pgbroker.domain.action_report import ActionReport, Refusal, RefusalK
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.formatting import counted
-from django_pgbroker.operations.actions.job_selection import Matches
+from django_pgbroker.operations.actions.job_matcher import Matches
 from django_pgbroker.operations.actions.queues import QueueChange
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
@@ -112,7 +112,10 @@ class ResultText:
         if report.requested:
             yield Message(self._describe_requested(report))
         if report.refused:
-            yield Message(self.describe_refusals(report), True)
+            is_partial = report.changed or report.requested
+            yield Message(
+                self.describe_refusals(report) + ("" if is_partial else f" {_('Nothing was changed.')}"), True
+            )
         if not (report.changed or report.requested or report.refused):
             yield Message(_("No jobs matched. Nothing was changed."), True)
 

@@ -5,6 +5,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
+from django.db.models import QuerySet
+
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.operations.actions.permissions import require
 from django_pgbroker.operations.actors import Actor
@@ -76,3 +78,13 @@ def performing(
     gateway = open_caller_gateway(alias_for_queue(queue, using))
     with wrapping_database_errors(purpose), gateway.all_or_nothing(read_committed=True):
         yield ActionRun(action, actor, gateway)
+
+
+@contextmanager
+def locking_rows(rows: QuerySet[Any, Any]) -> Iterator[list[Any]]:
+    """Lock and read the objects of an action, and run the block in the same transaction."""
+    with (
+        wrapping_database_errors("perform the action"),
+        open_caller_gateway(rows.db).all_or_nothing(read_committed=True),
+    ):
+        yield list(rows.order_by("pk").select_for_update(no_key=True))

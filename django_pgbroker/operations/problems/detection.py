@@ -26,7 +26,7 @@ from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.problems import descriptions
 from django_pgbroker.operations.problems.descriptions import SHOWN, Link, Problem
 from django_pgbroker.operations.queries.activity import Latency
-from django_pgbroker.operations.queries.job_list import MAX_OVERDUE, list_overdue_ids
+from django_pgbroker.operations.queries.job_conditions import MAX_OVERDUE, list_overdue_ids
 from django_pgbroker.operations.queries.long_tasks import list_long_tasks
 from django_pgbroker.operations.queries.open_errors import OpenError, list_open_errors
 from django_pgbroker.operations.queries.overview import WorkerOverview, count_live_workers

@@ -16,9 +16,8 @@ from django.db import DataError
 from django.db.models import Case, F, IntegerField, Q, Value, When
 
 from django_pgbroker.conf import current_database
-from django_pgbroker.domain.errors import InvalidOption, show_value
-from django_pgbroker.domain.job_filter import JobFilter
-from django_pgbroker.domain.job_search import MAX_SEARCH_LENGTH, MAX_TERMS, SEARCH_DAYS, parse_search
+from django_pgbroker.domain.job_filter import JobFilter, check_search
+from django_pgbroker.domain.job_search import SEARCH_DAYS, parse_search
 from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
 from django_pgbroker.domain.validation import read_fingerprint
 from django_pgbroker.models import ArchivedJob, Job
@@ -26,14 +25,12 @@ from django_pgbroker.models.clock import Clock, ago
 from django_pgbroker.models.index_scan import NO_MATCH, IndexScan, ScanResult, has_id, run_scans
 from django_pgbroker.models.jobs import PREFETCHED
 from django_pgbroker.models.managers import IndexPrefix, Left, in_group, in_tenant, of_type
-from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page
+from django_pgbroker.operations.queries.job_conditions import build_condition, find_filter_ids
 from django_pgbroker.operations.queries.job_list import (
     ERROR_START,
     LARGE_COLUMNS,
-    build_condition,
     check_applies_to_live,
-    find_filter_ids,
     find_recently_finished,
     has_type_index,
 )
@@ -46,7 +43,6 @@ from django_pgbroker.operations.queries.job_search import (
     scan_tag,
 )
 from django_pgbroker.operations.queries.lookups import read_clock
-from django_pgbroker.operations.workflows.group_lookup import resolve_group
 from django_pgbroker.tenancy import all_tenants, is_limited
 
 #: The list treats prefetched jobs as a state of their own.
@@ -93,7 +89,8 @@ class Criteria:
     Attributes:
         condition: Returns all of the filters for a key of ``TABLE_STATES``. The other attributes repeat those that
             help to choose an index.
-        has_period: Whether the filters choose a period. Otherwise an unindexed search covers ``SEARCH_DAYS``.
+        has_period: Whether the filters choose a period. Otherwise an unindexed search covers ``SEARCH_DAYS`` of the
+            table ``finished``. Dead letters await a decision, so they are found at any age.
         finished_after: Lets ``find_newest()`` skip older partitions.
     """
 
@@ -240,11 +237,11 @@ class JobFinder:
             is_enough = is_narrow and all(len(each.key) == 1 or _is_short(each) for each in scans)
             unused = {"tenant", *(["newest"] if is_enough else by_state)}
             sources = {name: each for name, each in sources.items() if name not in unused}
-        since = self.criteria.finished_after
+        since = dict.fromkeys(("finished", "dead"), self.criteria.finished_after)
         if self._has_default_period:
-            since = read_clock(self._database) - timedelta(days=SEARCH_DAYS)
+            since["finished"] = read_clock(self._database) - timedelta(days=SEARCH_DAYS)
         for name, (scan, *_) in sources.items():
-            rows = scan.rows.filter(finished_at__gte=since) if since and name in {"finished", "dead"} else scan.rows
+            rows = scan.rows.filter(finished_at__gte=since[name]) if since.get(name) else scan.rows
             yield replace(scan, rows=rows, limit=SEARCH_TAGS if name.startswith("tag_") else SEARCH_BATCH)
 
     @property
@@ -348,7 +345,7 @@ class JobFinder:
         tags, size = [], None
         if self.search and not self.search.indexed_term:
             tags, size = self.search.indexed_tags, arguments_size(table == "live")
-        is_recent = self._has_default_period and table != "live"
+        is_recent = self._has_default_period and table == "finished"
         label = self._label(table, tags, is_recent=is_recent, can_be_claimed=can_be_claimed)
         return IndexScan(rows=rows, label=label, limit=SCAN_ROWS[limit], size=size, **index)
 
@@ -369,31 +366,29 @@ class JobFinder:
 
 
 def search_jobs(
-    text: str,
     job_filter: JobFilter,
     *,
     is_finished: bool = False,
     before: int | None = None,
     limit: int = 100,
-    group: int | str | None = None,
     using: str | None = None,
 ) -> Page:
-    """Like ``list_jobs()``, for the live and finished jobs that match a search. Live jobs have their last error.
+    """Like ``list_jobs()``, for the live and finished jobs that match a filter with a search.
 
-    It reads in batches until the page is full or no jobs are left, so only the last page is short.
+    It reads in batches until the page is full or no jobs are left, so only the last page is short. Live jobs have their
+    last error.
 
     Raises:
-        InvalidOption: The search is empty or too long, or the filter has live states and a condition on finishing.
+        InvalidOption: The filter has live states and a condition on finishing.
     """
-    database, search = using or current_database(), read_search(text)
-    if job_filter.fingerprint is not None:
+    database, search = using or current_database(), read_search(job_filter.search or "")
+    if job_filter.fingerprint is not None and not job_filter.states:
         job_filter = replace(job_filter, states=(JobState.DEAD.label,))
     is_finished = is_finished or job_filter.is_about_the_end
     states = job_filter.chosen_states or (FINISHED_STATES if is_finished else frozenset(JobState))
     if states & LIVE_STATES:
         check_applies_to_live(job_filter)
-    group_id = None if group is None else resolve_group(open_caller_gateway(database), group, job_filter.tenant).id
-    finder = build_finder(job_filter, states, search, group_id, database)
+    finder = build_finder(job_filter, states, search, database)
     if search.by_id and (by_id := replace(finder, search=search.by_id)).find_newest(None, 1):
         finder = by_id
     try:
@@ -407,19 +402,12 @@ def search_jobs(
 
 def read_search(text: str) -> JobSearch:
     """Parse a search, or raise ``InvalidOption``."""
-    terms = parse_search(text.strip()) if len(text) <= MAX_SEARCH_LENGTH else []
-    if not 0 < len(terms) <= MAX_TERMS:
-        raise InvalidOption(
-            f"A search must have 1 to {MAX_TERMS} words and at most {MAX_SEARCH_LENGTH:,} characters, got "
-            f"{show_value(text)}. Put a phrase in quotes."
-        )
-    if any(char == "\x00" or "\ud800" <= char <= "\udfff" for char in text):
-        raise InvalidOption(f"A search cannot contain NUL characters or invalid Unicode, got {show_value(text)}.")
-    return JobSearch(terms, can_view_executions=True)
+    check_search(text)
+    return JobSearch(parse_search(text.strip()), can_view_executions=True)
 
 
 def has_default_period(search: JobSearch, job_filter: JobFilter) -> bool:
-    """Return whether the search covers only the last ``SEARCH_DAYS`` of finished jobs, apart from tagged ones."""
+    """Return whether the search covers only the last ``SEARCH_DAYS`` of finished jobs that aren't tagged or dead."""
     return not (search.indexed_term or _has_period(job_filter))
 
 
@@ -430,13 +418,17 @@ def _has_period(job_filter: JobFilter) -> bool:
 
 
 def build_finder(
-    job_filter: JobFilter, states: frozenset[JobState], search: JobSearch | None, group_id: int | None, database: str
+    job_filter: JobFilter, states: frozenset[JobState], search: JobSearch | None, database: str
 ) -> JobFinder:
     """Return a finder for the jobs in ``states`` that match a filter, for a reader who may view all jobs."""
-    ids = find_filter_ids(job_filter, database) | ({} if group_id is None else {"run_group_id": group_id})
-    condition = build_condition(job_filter, ids) & Q(state__in=states)
+    ids = find_filter_ids(job_filter, database)
+
+    def condition(table: str) -> Q:
+        return build_condition(job_filter, ids, database, is_live=table == "live") & Q(state__in=states)
+
     criteria = Criteria(
-        condition=lambda _table: condition,
+        condition=condition,
+        has_worker=job_filter.worker is not None,
         fingerprint=None if job_filter.fingerprint is None else read_fingerprint(job_filter.fingerprint),
         has_period=_has_period(job_filter),
         finished_after=job_filter.finished_after or job_filter.created_after,

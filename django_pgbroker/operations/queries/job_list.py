@@ -3,49 +3,39 @@
 Counts and orderings that no index covers are estimated from a fixed number of table pages.
 """
 
-from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, cast
 
-from django.db.models import Model, Q, QuerySet
+from django.db.models import QuerySet
 
-from django_pgbroker.conf import current_database, get_settings
-from django_pgbroker.domain.errors import InvalidOption, PgbrokerError, UnknownJobType, UnknownQueue
+from django_pgbroker.conf import current_database
+from django_pgbroker.domain.errors import InvalidOption, UnknownJobType
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.validation import read_fingerprint
-from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobType, Queue, Tenant
+from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobType
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.index_scan import without_sorting
 from django_pgbroker.models.managers import ArchivedJobQuerySet, Left, in_group, of_type
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page, read_page
+from django_pgbroker.operations.queries.job_conditions import build_condition, find_filter_ids
 from django_pgbroker.operations.queries.lookups import find_id
 from django_pgbroker.operations.workflows.group_lookup import resolve_group
 from django_pgbroker.store.doctor import inspect_indexes
-from django_pgbroker.store.leases import find_overdue_jobs
 
 #: The number of characters of an error message that a list reads.
 ERROR_START = 200
 
 LARGE_COLUMNS = ("arguments", "headers", "result", "error_message", "progress")
 
-_ERROR_FILTERS = ("error", "error_class", "fingerprint", "finished_after", "finished_before")
-
-#: For each filter by name: the attribute, the model, and the exception and noun for an unknown name.
-_NAMES: tuple[tuple[str, type[Model], type[PgbrokerError], str], ...] = (
-    ("queue", Queue, UnknownQueue, "queue"),
-    ("job_type", JobType, UnknownJobType, "job type"),
-    ("tenant", Tenant, InvalidOption, "tenant"),
-)
+_ERROR_FILTERS = ("error", "error_class", "finished_after", "finished_before")
 
 #: The number of table pages that an estimate reads.
 SAMPLED_PAGES = 200
 
 #: A table is small if it has at most this many rows, and not so many pages that it must be mostly empty space.
 SMALL_TABLE = {"rows": 20_000, "pages": 5_000}
-
-MAX_OVERDUE = 1_000
 
 
 def list_jobs(
@@ -54,7 +44,6 @@ def list_jobs(
     is_finished: bool = False,
     before: int | None = None,
     limit: int = 100,
-    group: int | str | None = None,
     using: str | None = None,
 ) -> Page:
     """Return one page of ``Job`` or ``ArchivedJob`` rows without their payloads, newest first.
@@ -65,14 +54,14 @@ def list_jobs(
     Args:
         is_finished: Whether to list finished instead of live jobs if the filter has no states.
         before: The ``next_before`` of the previous page.
-        group: The ID or name of a run group, to list only its members.
 
     Raises:
         InvalidOption: The filter mixes live and finished states, or has a condition for finished jobs only.
         GroupNotFound, UnknownQueue, UnknownJobType: The name does not exist in this database.
     """
     database = using or current_database()
-    if job_filter.fingerprint is not None:
+    group, job_filter = job_filter.run_group, replace(job_filter, run_group=None)
+    if job_filter.fingerprint is not None and not job_filter.states:
         job_filter = replace(job_filter, states=(JobState.DEAD.label,))
     states = job_filter.chosen_states
     finished = {state for state in states if state.is_finished}
@@ -152,7 +141,7 @@ def _list_live(job_filter: JobFilter, database: str, before: int | None, limit: 
         narrowed = _apply_filter(jobs, job_filter, database)
         return _read_members(all_jobs, narrowed, job_filter, (group, database), before, limit)
     # Running jobs are few and have their own index.
-    is_indexed = states == {JobState.RUNNING} or not (states or _has_unindexed_condition(job_filter))
+    is_indexed = states == {JobState.RUNNING} or job_filter == JobFilter()
     return read_page(
         all_jobs, _apply_filter(jobs, job_filter, database), before=before, limit=limit, is_indexed=is_indexed
     )
@@ -164,32 +153,8 @@ def _has_unindexed_condition(job_filter: JobFilter) -> bool:
 
 
 def _apply_filter(jobs: QuerySet[Any, Any], job_filter: JobFilter, database: str) -> QuerySet[Any, Any]:
-    return jobs.filter(build_condition(job_filter, find_filter_ids(job_filter, database)))
-
-
-def find_filter_ids(job_filter: JobFilter, database: str) -> dict[str, Any]:
-    """Return the IDs of the filter's queue, job type and tenant, by column."""
-    return {
-        f"{attribute}_id": find_id(model, name, error, noun, database)
-        for attribute, model, error, noun in _NAMES
-        if (name := getattr(job_filter, attribute)) is not None
-    }
-
-
-def build_condition(job_filter: JobFilter, ids: Mapping[str, int]) -> Q:
-    """``ids`` is the result of ``find_filter_ids()``."""
-    condition = Q(**ids)
-    if (error_class := job_filter.error_class) is not None:
-        condition &= Q(error_class=error_class) | Q(error_class__endswith=f".{error_class}")
-    lookups = {
-        "created_at__gte": job_filter.created_after,
-        "created_at__lt": job_filter.created_before,
-        "finished_at__gte": job_filter.finished_after,
-        "finished_at__lt": job_filter.finished_before,
-        "error_message__icontains": job_filter.error,
-        "fingerprint": None if job_filter.fingerprint is None else read_fingerprint(job_filter.fingerprint),
-    }
-    return condition & Q(**{name: value for name, value in lookups.items() if value is not None})
+    ids = find_filter_ids(job_filter, database)
+    return jobs.filter(build_condition(job_filter, ids, database, is_live=jobs.model is Job))
 
 
 def estimate_job_counts(using: str) -> dict[int, int]:
@@ -211,12 +176,6 @@ def has_type_index(using: str) -> bool:
     return any(
         each.name == "archived_job_type" and each.is_valid for each in inspect_indexes(open_caller_gateway(using))
     )
-
-
-def list_overdue_ids(using: str) -> list[int]:
-    """Return the IDs of up to ``MAX_OVERDUE`` running jobs that their worker should have stopped long ago."""
-    jobs = find_overdue_jobs(open_caller_gateway(using), MAX_OVERDUE, get_settings().overdue_margin_seconds)
-    return [job.id for job in jobs]
 
 
 def find_recently_finished(using: str, finished_below: int, dead_below: int, limit: int) -> list[int]:

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
+from datetime import datetime
 from typing import Any
 
 from django.db import OperationalError
@@ -10,6 +11,7 @@ from django_pgbroker.domain import actions
 from django_pgbroker.domain.action_report import ActionReport, Refusal, RefusalKind
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import ActionRefused
+from django_pgbroker.domain.validation import read_time
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.operations.actions.job_batch import JobChange
 from django_pgbroker.operations.actions.job_selection import MAX_FOREGROUND_JOBS
@@ -94,6 +96,7 @@ def redrive_group(
     reason: str | None = None,
     keep_attempts: bool = False,
     force: bool = False,
+    finished_before: datetime | None = None,
     source: str = "code",
     using: str | None = None,
     tenant: str | None = None,
@@ -102,7 +105,7 @@ def redrive_group(
     """Redrive the dead, cancelled and expired members of a run group, and return an `ActionReport`.
 
     This includes nested groups. Members are redriven in ID order, so dependencies return first. A failed group reopens,
-    and a completed group stays completed.
+    and a completed group stays completed. Discarded members are refused, so redrive those by ID.
 
     Args:
         meant: The run group's ID or name. `"#7"` always means the ID 7.
@@ -110,6 +113,7 @@ def redrive_group(
         reason: The reason to record in the audit log, up to 200 characters.
         keep_attempts: Allow one more attempt instead of resetting the attempt count.
         force: Redrive the members even if `on_failed` has been triggered. See `redrive_jobs()`.
+        finished_before: Skip members that finished at or after this datetime.
         source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
         using: The database alias. Defaults to the `DATABASE` setting.
         tenant: The tenant, required if several tenants have a run group with this name.
@@ -119,11 +123,12 @@ def redrive_group(
         ActionRefused: No member is dead, cancelled or expired. See `cancel_group()` for other exceptions.
     """
     action = actions.REDRIVE_GROUP
+    before = None if finished_before is None else read_time("finished_before", finished_before)
     run, group = _resolve_and_authorize(action, meant, actor, reason, source, using, tenant)
     with wrapping_errors(action):
         options = {"keep_attempts": keep_attempts} | ({"force": True} if force else {})
         stopping = _refuse_stopping(run, group)
-        report = _change(run, options, group, in_background) + stopping
+        report = _change(run, options, group, in_background, before) + stopping
         _audit_members(run, group, report)
     return _require_effect(report, f"Run group {group.name!r} has no dead, cancelled or expired members.")
 
@@ -234,7 +239,13 @@ def _audit_members(run: ActionRun, group: FoundGroup, report: ActionReport, *, i
     _write_audit(run, group, after, max(report.changed, 1))
 
 
-def _change(run: ActionRun, options: Mapping[str, Any], group: FoundGroup, in_background: bool | None) -> ActionReport:
+def _change(
+    run: ActionRun,
+    options: Mapping[str, Any],
+    group: FoundGroup,
+    in_background: bool | None,
+    finished_before: datetime | None = None,
+) -> ActionReport:
     change = JobChange(
         run.action,
         options,
@@ -247,8 +258,8 @@ def _change(run: ActionRun, options: Mapping[str, Any], group: FoundGroup, in_ba
         found, is_complete = estimate_members(change, group.id)
         in_background = found > MAX_FOREGROUND_JOBS or not is_complete
     if in_background:
-        return enqueue_group_job(change, group.id, _target(group))
-    return change_members(change, group.id)
+        return enqueue_group_job(change, group.id, _target(group), finished_before)
+    return change_members(change, group.id, finished_before=finished_before)
 
 
 def _require_effect(report: ActionReport, message: str) -> ActionReport:

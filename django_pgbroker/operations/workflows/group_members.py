@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
-from functools import cache
+from functools import cache, partial
 from itertools import batched
 from typing import Any
 
@@ -11,14 +11,18 @@ from django_pgbroker.domain.action_report import ActionReport, RefusalKind
 from django_pgbroker.domain.actions import CANCEL_GROUP, CANCEL_JOB, REDRIVE_GROUP, REDRIVE_JOB, get_action
 from django_pgbroker.domain.directives import Cancel, Snooze
 from django_pgbroker.domain.names import GROUP_JOB_TYPE
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.models import ArchivedJob
+from django_pgbroker.models.index_scan import has_id
 from django_pgbroker.operations.actions.background import read_stored_actor, run_in_background, write_actor
 from django_pgbroker.operations.actions.job_batch import BATCH, JobChange
+from django_pgbroker.operations.actions.job_matcher import IS_DISCARDED
 from django_pgbroker.operations.actions.permissions import is_allowed
 from django_pgbroker.operations.databases import committing, open_caller_gateway
 from django_pgbroker.operations.workflows.group_closing import LOCK_TIMEOUT_MILLISECONDS, close_groups, find_group_ids
 from django_pgbroker.operations.workflows.run_group_handle import MAX_DELTAS
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.job_locks import find_cutoff
+from django_pgbroker.store.job_locks import LockedJob, find_cutoff
 from django_pgbroker.store.workflows.queries import (
     count_group_members,
     find_failed_members,
@@ -96,6 +100,7 @@ def _redrive_members(
     on_step: Callable[[ActionReport], None],
 ) -> ActionReport:
     """Redrive in rounds, because a member that depends on another of the groups is refused until that reopens."""
+    change = replace(change, refuse=partial(_refuse_discarded, change.gateway.alias))
     report = ActionReport(change.action.name)
     batches: Iterable[Sequence[int]] = _walk_failed(change.gateway, group_ids, finished_before)
     while True:
@@ -116,6 +121,12 @@ def _redrive_members(
                 aggregate_groups(change.gateway, group_batch)
         report = replace(report, refused=0, refusals=())
         batches = batched(sorted(refused), BATCH)
+
+
+def _refuse_discarded(alias: str, jobs: Sequence[LockedJob]) -> dict[int, str]:
+    ids = [job.id for job in jobs if job.state is JobState.CANCELLED]
+    discarded = ArchivedJob.objects.using(alias).filter(has_id(ids), IS_DISCARDED).values_list("pk", flat=True)
+    return dict.fromkeys(discarded if ids else (), "discarded, redrive it by its ID")
 
 
 def estimate_members(change: JobChange, group_id: int) -> tuple[int, bool]:
@@ -186,7 +197,9 @@ def change_group_in_background(
     return {"changed": report.changed, "refused": report.refused}
 
 
-def enqueue_group_job(change: JobChange, run_group: int, origin: Mapping[str, Any]) -> ActionReport:
+def enqueue_group_job(
+    change: JobChange, run_group: int, origin: Mapping[str, Any], finished_before: datetime | None = None
+) -> ActionReport:
     """Enqueue the built-in job that changes a run group's members, in the caller's transaction.
 
     ``origin`` has additional keys for the target of the audit entries.
@@ -197,6 +210,6 @@ def enqueue_group_job(change: JobChange, run_group: int, origin: Mapping[str, An
         "options": dict(change.options),
         "origin": dict(origin),
         "actor": write_actor(change.actor),
-        "asked_at": find_cutoff(change.gateway).at.isoformat(),
+        "asked_at": min(filter(None, (finished_before, find_cutoff(change.gateway).at))).isoformat(),
     }
     return run_in_background(GROUP_JOB_TYPE, arguments, change.action, change.actor, change.gateway)

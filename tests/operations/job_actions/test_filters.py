@@ -11,7 +11,7 @@ from django_pgbroker.domain import actions
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job
-from django_pgbroker.operations.actions.job_selection import MAX_FOREGROUND_JOBS, count_matching
+from django_pgbroker.operations.actions.job_selection import MAX_FOREGROUND_JOBS, preview_jobs
 from django_pgbroker.operations.actions.jobs import (
     cancel_jobs,
     discard_jobs,
@@ -187,7 +187,7 @@ def test_filter_spans_windows_and_batches_without_touching_other_jobs(broker_dat
     add_dead_letters(rows, 45_000, queue="other")
     _, last = add_dead_letters(rows, 900, queue="mail")
 
-    assert count_matching(actions.REDRIVE_JOB, JobFilter(queue="mail")).count == 1_200
+    assert preview_jobs(actions.REDRIVE_JOB, JobFilter(queue="mail"))[1].count == 1_200
     report = redrive_jobs(JobFilter(queue="mail"), actor="ada")
 
     assert (report.changed, report.refused) == (1_200, 0)
@@ -202,8 +202,8 @@ def test_filter_spans_windows_and_batches_without_touching_other_jobs(broker_dat
 
 def test_count_stops_at_the_limit(broker_database, rows):
     add_dead_letters(rows, 2_500)
-    few = count_matching(actions.REDRIVE_JOB, JobFilter(queue="default"), most=10)
-    many = count_matching(actions.REDRIVE_JOB, JobFilter(queue="default"), most=2_500)
+    few = preview_jobs(actions.REDRIVE_JOB, JobFilter(queue="default"), most=10)[1]
+    many = preview_jobs(actions.REDRIVE_JOB, JobFilter(queue="default"), most=2_500)[1]
     assert (few.count, few.is_exact) == (11, False)
     assert (many.count, many.is_exact) == (2_500, True)
 
