@@ -8,10 +8,11 @@ from typing import Any
 from django.utils.html import format_html
 from django.utils.text import capfirst
 from django.utils.translation import gettext as _
+from django.utils.translation import ngettext
 
 from django_pgbroker.admin.access import Viewer
 from django_pgbroker.admin.databases import database_url
-from django_pgbroker.admin.display import NOTHING, badge, duration_between
+from django_pgbroker.admin.display import NOTHING, badge, duration_between, under
 from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Job, Queue, Worker
@@ -40,11 +41,18 @@ class QueueCells:
             return format_html('<a href="{}">{}</a>', url, _("in “%(database)s”") % {"database": alias})
         # The broker may have tasks although there are no jobs.
         label = "no_worker" if self.on_broker and self.status.label == "unused" else self.status.label
-        status = badge(label, "failed" if label == "no_worker" else "")
-        if not self.on_broker:
-            return status
-        place = _("tasks on %(broker)s") % {"broker": self.on_broker.broker}
-        return format_html('{} <span class="pgb-under">{}</span>', status, place)
+        status = badge(label, {"no_worker": "failed", "paused_on_workers": "paused"}.get(label, ""))
+        place = self.on_broker and _("tasks on %(broker)s") % {"broker": self.on_broker.broker}
+        remarks = under(self._link_pausing_workers(), place)
+        return format_html("{} {}", status, remarks) if remarks else status
+
+    def _link_pausing_workers(self) -> str:
+        if not (ids := self.status.paused_on):
+            return ""
+        text = ngettext("paused on %(count)s worker", "paused on %(count)s workers", len(ids)) % {"count": len(ids)}
+        if len(ids) == 1:
+            return self.viewer.link(text, Worker, ids[0])
+        return self.viewer.link(text, Worker, stopped=0, queue=self.status.queue.pk)
 
     def oldest_pending(self) -> str:
         if self.status.oldest_pending_at is None:
@@ -56,19 +64,21 @@ class QueueCells:
         if self.on_broker and not (self.on_broker.is_shared or self.status.has_jobs):
             return NOTHING
         count = str(self.status.depths[state])
-        if state is not JobState.RUNNING or not self.status.prefetched:
+        if state is not JobState.RUNNING or not (self.status.prefetched or self.status.unrecovered):
             return self._link_jobs(count, state)
         prefetched = _("%(count)s prefetched") % {"count": format_count(self.status.prefetched)}
-        return format_html(
-            '{} <span class="pgb-under">{}</span>',
-            self._link_jobs(count, state, prefetched=0),
-            self._link_jobs(prefetched, state, prefetched=1),
+        unrecovered = _("%(count)s awaiting recovery") % {"count": format_count(self.status.unrecovered)}
+        others = under(
+            self.status.prefetched and self._link_jobs(prefetched, state, prefetched=1),
+            self.status.unrecovered and self._link_jobs(unrecovered, state),
         )
+        return format_html("{} {}", self._link_jobs(count, state, prefetched=0), others)
 
     def depths(self) -> list[tuple[str, int, str]]:
         """Return the name, count and link of each state."""
+        unrecovered = {JobState.RUNNING: self.status.unrecovered}
         return [
-            (capfirst(state_label(state.label)), depth.jobs, self.depth(state))
+            (capfirst(state_label(state.label)), depth.jobs + unrecovered.get(state, 0), self.depth(state))
             for state, depth in self.status.depths.items()
         ]
 

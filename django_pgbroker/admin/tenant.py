@@ -18,7 +18,7 @@ from django_pgbroker.admin.actions.base import ActionAdmin
 from django_pgbroker.admin.actions.buttons import add_button
 from django_pgbroker.admin.audit_entry import audit_sections
 from django_pgbroker.admin.base import RestrictedColumns, Rows
-from django_pgbroker.admin.display import NOTHING, breakable, link, list_link
+from django_pgbroker.admin.display import NOTHING, breakable, link, list_link, under
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.action_types import Action
@@ -106,7 +106,12 @@ class TenantAdmin(RestrictedColumns, ActionAdmin):
 
     @admin.display(description=gettext_lazy("running"))
     def running(self, tenant: Any) -> str:
-        return self._link_jobs(tenant.status.running, Job, state=JobState.RUNNING.value, tenant=tenant.pk)
+        filters = {"state": JobState.RUNNING.value, "tenant": tenant.pk}
+        running = self._link_jobs(tenant.status.running, Job, **filters)
+        if not tenant.status.unrecovered:
+            return running
+        text = _("%(count)s awaiting recovery") % {"count": format_count(tenant.status.unrecovered)}
+        return format_html("{} {}", running, under(list_link(self.admin_site, Job, text, **filters)))
 
     @admin.display(description=gettext_lazy("dead letters"))
     def dead(self, tenant: Any) -> str:

@@ -1,6 +1,6 @@
 """The admin pages of workers, with their status, queues and current jobs."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from datetime import datetime
 from typing import Any
 
@@ -26,14 +26,16 @@ from django_pgbroker.admin.display import (
     link,
     list_link,
     relative_time,
+    under,
 )
-from django_pgbroker.admin.filters import QueueFilter, StoppedFilter
+from django_pgbroker.admin.filters import BooleanFilter, QueueFilter
 from django_pgbroker.admin.pagination import Key, KeysetChangeList
 from django_pgbroker.domain.formatting import describe_seconds
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.worker_status import describe_queues
 from django_pgbroker.models import Job, JobType, Queue, Worker
-from django_pgbroker.models.jobs import PREFETCHED, PREFETCHED_HELP
+from django_pgbroker.models.jobs import AWAITS_RECOVERY, PREFETCHED, PREFETCHED_HELP
+from django_pgbroker.models.managers import IS_LIVE
 from django_pgbroker.presenters.text import format_count
 from django_pgbroker.presenters.values import ListLink, Section, Table, job_link, joined, limit_remark, name
 
@@ -53,6 +55,13 @@ def _claimed_jobs(viewer: Viewer) -> Rows:
     return jobs.order_by("id")
 
 
+class LivenessFilter(BooleanFilter):
+    title = gettext_lazy("status")
+    parameter_name = "stopped"
+    condition = ~IS_LIVE
+    labels = (gettext_lazy("stopped or lost"), gettext_lazy("running"))
+
+
 class ServedQueueFilter(QueueFilter):
     column = "pk"
 
@@ -70,14 +79,17 @@ class WorkerChangeList(KeysetChangeList):
             return
         viewer = Viewer(self.model_admin.admin_site, request)
         claimed = _claimed_jobs(viewer).filter(worker_id__in=[worker.pk for worker in self.result_list])
-        columns = ("id", "worker_id", "job_type_id", "since", "prefetched")
-        jobs = list(claimed.annotate(prefetched=PREFETCHED).values_list(*columns, named=True)[:_MAX_CLAIMED])
+        columns = ("id", "worker_id", "job_type_id", "since", "prefetched", "awaits_recovery")
+        claimed = claimed.annotate(prefetched=PREFETCHED, awaits_recovery=AWAITS_RECOVERY)
+        jobs = list(claimed.values_list(*columns, named=True)[:_MAX_CLAIMED])
+        unrecovered = Counter(job.worker_id for job in jobs if job.awaits_recovery)
         names = dict(JobType.objects.filter(pk__in={job.job_type_id for job in jobs}).values_list("pk", "name"))
         found = defaultdict(list)
-        for job in jobs:
+        for job in (each for each in jobs if not each.awaits_recovery):
             found[job.worker_id, job.prefetched].append((job.id, names.get(job.job_type_id, ""), job.since))
         for worker in self.result_list:
             worker.running_jobs, worker.prefetched_jobs = found[worker.pk, False], found[worker.pk, True]
+            worker.unrecovered_count = unrecovered[worker.pk]
             worker.may_have_more_jobs = len(jobs) == _MAX_CLAIMED and worker.is_live
 
     def _parse_key(self, text: str) -> Key:
@@ -95,7 +107,7 @@ class WorkerAdmin(RestrictedColumns, ActionAdmin):
     changelist_class = WorkerChangeList
     list_display = ("name", "presence", "current_jobs", "running", "queue_names", "heartbeat", "started")
     column_models = {"current_jobs": Job}
-    list_filter = (StoppedFilter, ServedQueueFilter)
+    list_filter = (LivenessFilter, ServedQueueFilter)
     search_fields = ()
     note = gettext_lazy(
         "Live workers come first. Busy slots are as of the last heartbeat. Stopped workers are listed for a week."
@@ -103,7 +115,7 @@ class WorkerAdmin(RestrictedColumns, ActionAdmin):
     empty_note = gettext_lazy("There are no workers. Run “manage.py pgbroker_worker” to start one.")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
-        rows: Rows = super().get_queryset(request).annotate(is_live=Case(When(stopped_at=None, then=1), default=0))
+        rows: Rows = super().get_queryset(request).annotate(is_live=Case(When(IS_LIVE, then=1), default=0))
         return rows
 
     def is_filter_indexed(self, filters: Any) -> bool:
@@ -141,6 +153,8 @@ class WorkerAdmin(RestrictedColumns, ActionAdmin):
         if worker.prefetched_jobs:
             prefetched = _("%(count)s prefetched") % {"count": format_count(len(worker.prefetched_jobs))}
             rest.append(format_html('<span title="{}">{}</span>', PREFETCHED_HELP, prefetched))
+        if worker.unrecovered_count:
+            rest.append(_("%(count)s awaiting recovery") % {"count": format_count(worker.unrecovered_count)})
         if worker.may_have_more_jobs:
             rest = [_("View all claimed jobs")]
         lines += [
@@ -153,12 +167,14 @@ class WorkerAdmin(RestrictedColumns, ActionAdmin):
         return relative_time(worker.heartbeat_at, worker.read_at)
 
     @admin.display(description=gettext_lazy("busy slots"))
-    def running(self, worker: Worker) -> str:
-        return f"{worker.running_count}/{worker.concurrency}"
+    def running(self, worker: Any) -> str:
+        return f"{worker.running_count if worker.is_live else 0}/{worker.concurrency}"
 
     @admin.display(description=gettext_lazy("queues"))
-    def queue_names(self, worker: Worker) -> str:
-        return describe_queues(worker.queues) or NOTHING
+    def queue_names(self, worker: Any) -> str:
+        paused = worker.is_live and ", ".join(worker.paused_queues)
+        remark = under(paused and _("paused: %(queues)s") % {"queues": paused})
+        return format_html("{} {}", describe_queues(worker.queues) or NOTHING, remark)
 
     @admin.display(description=gettext_lazy("started"))
     def started(self, worker: Any) -> SafeString | str:
@@ -183,7 +199,7 @@ class WorkerAdmin(RestrictedColumns, ActionAdmin):
         return [
             (_("Status"), self.presence(worker)),
             (_("Busy slots"), self.running(worker)),
-            (_("Queues"), self.queue_names(worker)),
+            (_("Queues"), describe_queues(worker.queues)),
             (_("Paused queues"), ", ".join(worker.paused_queues) or NOTHING),
             (_("Requested concurrency"), worker.ordered_concurrency),
             (_("Process"), _("%(host)s, PID %(pid)s") % {"host": worker.hostname, "pid": worker.process_id}),
@@ -208,29 +224,36 @@ class WorkerAdmin(RestrictedColumns, ActionAdmin):
 
     def _job_sections(self, viewer: Viewer, worker: Any) -> list[Section]:
         claimed = _claimed_jobs(viewer).filter(worker_id=worker.pk).prefetch_related("job_type", "queue")
+        unrecovered = _job_table(claimed.filter(AWAITS_RECOVERY), None, worker.read_at)
+        recovery = _("The next worker or pgbroker_reaper that runs maintenance reclaims these jobs.")
+        claimed = claimed.exclude(AWAITS_RECOVERY)
         running = _job_table(claimed.exclude(PREFETCHED), _("Running for"), worker.read_at)
         prefetched = _job_table(claimed.filter(PREFETCHED), _("Claimed for"), worker.read_at)
         everything = ListLink("job", {"state": JobState.RUNNING.value, "worker": worker.pk}, _("View all claimed jobs"))
         remark = joined(" ", [limit_remark(running.rows, _SHOWN_JOBS), everything])
         explanation = joined(" ", [limit_remark(prefetched.rows, _SHOWN_JOBS), str(PREFETCHED_HELP)])
+        recovery_remark = joined(" ", [limit_remark(unrecovered.rows, _SHOWN_JOBS), recovery, everything])
         return [
+            Section(
+                _("Awaiting recovery"), table=unrecovered, remark=unrecovered.rows and recovery_remark, tone="amber"
+            ),
             Section(_("Running jobs"), table=running, remark=remark if running.rows else _("No jobs are running.")),
             Section(_("Prefetched jobs"), table=prefetched, remark=explanation if prefetched.rows else ""),
         ]
 
 
-def _job_table(jobs: Rows, duration_heading: str, now: datetime) -> Table:
+def _job_table(jobs: Rows, duration_heading: str | None, now: datetime) -> Table:
     rows = [
         (
             job_link(job.pk),
             name(job.job_type.name),
             job.queue.name,
-            _time_since(job.since, now),
+            *([_time_since(job.since, now)] if duration_heading else []),
             job.lease_expires_at,
         )
         for job in jobs[:_SHOWN_JOBS]
     ]
-    return Table((_("Job"), _("Job type"), _("Queue"), duration_heading, _("Lease expires")), rows)
+    return Table((_("Job"), _("Job type"), _("Queue"), *filter(None, [duration_heading]), _("Lease expires")), rows)
 
 
 def _time_since(start: datetime, now: datetime) -> str:

@@ -40,7 +40,7 @@ def _finish_time(job: Any) -> object:
 
 
 def _accepts_jobs(worker: Any) -> bool:
-    return not any((worker.stopped_at, worker.drain_requested_at, worker.draining_at, worker.stop_requested_at))
+    return worker.is_live and not any((worker.drain_requested_at, worker.draining_at, worker.stop_requested_at))
 
 
 def _active_queues(worker: Any) -> list[str]:
@@ -267,7 +267,7 @@ STOP_WORKER = Action(
     consequence=_(
         "Its running jobs are interrupted and run again on another worker. This does not count as an attempt."
     ),
-    condition=lambda worker: not (worker.stopped_at or worker.stop_requested_at), needs_reason=True, tone="danger",
+    condition=lambda worker: worker.is_live and not worker.stop_requested_at, needs_reason=True, tone="danger",
     help="Stop workers immediately. Running jobs are interrupted and run again on another worker without using up an "
     "attempt.",
     examples="12 --reason 'memory leak'",

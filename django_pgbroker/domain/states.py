@@ -1,6 +1,7 @@
 """Job states, execution outcomes and the legal transitions between states."""
 
 from enum import IntEnum
+from typing import Any
 
 
 class LabelledEnum(IntEnum):
@@ -154,3 +155,10 @@ TRANSITIONS: dict[JobState, frozenset[JobState]] = {
 def is_legal(origin: JobState, target: JobState) -> bool:
     """Return whether a job may move from ``origin`` to ``target``."""
     return target in TRANSITIONS.get(origin, frozenset())
+
+
+def name_state(job: Any) -> str:
+    """Return the label of a job's state, refined by the annotations ``awaits_recovery`` and ``is_prefetched``."""
+    if vars(job).get("awaits_recovery"):
+        return "awaiting_recovery"
+    return "prefetched" if vars(job).get("is_prefetched") else JobState(job.state).label

@@ -51,7 +51,7 @@ class LiveWorker(NamedTuple):
     Attributes:
         paused_queues: The queues that would be open if an operator hadn't paused them on this worker.
         restarting_queues: Those that a drain has closed so recently that a new worker is probably on its way.
-        notes: Its full executors, and the results of ``name_throttle()`` and ``describe_code()``.
+        notes: Its full executors, and the results of ``name_throttle()``, ``name_abandoned()`` and ``describe_code()``.
     """
 
     id: int
@@ -88,6 +88,11 @@ class LiveWorker(NamedTuple):
         versions = self._read_notes(f"version {job_type_id} ")
         return int(versions[0]) if versions else 1 if self._read_notes("executors ") else None
 
+    @property
+    def abandoned_tokens(self) -> list[int]:
+        """The fencing tokens of finished attempts whose handlers are still running."""
+        return [int(each) for each in self._read_notes("abandoned ")]
+
     def has_other_executors(self, checksum: int) -> bool:
         """Return whether it may run a job type in another pool than code with this checksum does."""
         return any(each != str(checksum) for each in self._read_notes("executors "))
@@ -105,6 +110,11 @@ def describe_code(executors_checksum: int, versions: Mapping[int, int]) -> list[
 def name_throttle(job_type_id: int) -> str:
     """Return what a worker lists beside its full executors while its own rate limit for a job type has no token."""
     return f"throttle {job_type_id}"
+
+
+def name_abandoned(lease_token: int) -> str:
+    """Return what a worker lists beside its full executors while a handler runs on after its attempt has finished."""
+    return f"abandoned {lease_token}"
 
 
 def describe_queues(queues: object) -> str:

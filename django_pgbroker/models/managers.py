@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from contextvars import ContextVar
+from datetime import timedelta
 from functools import wraps
 from typing import TYPE_CHECKING, Any, Self
 
@@ -11,7 +12,9 @@ from django.db.models import functions
 from django.db.models.functions import Coalesce
 
 from django_pgbroker.conf import current_database, get_settings
+from django_pgbroker.domain.worker_status import LOST_AFTER_HEARTBEATS
 from django_pgbroker.jit import without_jit
+from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.tenant_filter import limit_to_active_tenant
 
 #: The replica that the current request reads from, if any.
@@ -145,10 +148,18 @@ class ExecutionQuerySet(BrokerQuerySet):
         return self.filter(job_id=job_id).order_by("lease_token")
 
 
+_SILENCE = models.ExpressionWrapper(
+    models.F("heartbeat_seconds") * timedelta(seconds=LOST_AFTER_HEARTBEATS), models.DurationField()
+)
+
+#: The workers that ``decide_worker_status()`` calls alive or draining. Without maintenance, none is marked as lost.
+IS_LIVE = models.Q(stopped_at=None, heartbeat_at__gte=Clock() - _SILENCE)
+
+
 class WorkerQuerySet(BrokerQuerySet):
     def running(self) -> Self:
-        """Return the workers that haven't stopped or been marked as lost."""
-        return self.filter(stopped_at__isnull=True)
+        """Return the workers that have neither stopped nor been lost."""
+        return self.filter(IS_LIVE)
 
 
 class ScheduleQuerySet(BrokerQuerySet):

@@ -22,6 +22,7 @@ from django_pgbroker.presenters.values import (
     Section,
     Table,
     error_excerpt,
+    job_badge,
     job_link,
     joined,
     limit_remark,
@@ -116,7 +117,7 @@ def _members(title: str, jobs: Sequence[Any], group: Any, remark: Any, permissio
     for job, error in zip(jobs, without_repeats(errors), strict=True):
         is_dead = job.state == JobState.DEAD
         link = job_link(job.pk, "deadletter" if is_dead else "job", is_id_column=True)
-        common = (link, Badge(JobState(job.state).label), name(job.job_type.name), job.queue.name, job.created_at)
+        common = (link, job_badge(job), name(job.job_type.name), job.queue.name, job.created_at)
         times = (job.finished_at, None) if is_dead else (None, job.available_at)
         nested = None if job.run_group_id == group.pk else job.run_group
         rows.append(

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from django.utils.translation import gettext as _
 
 from django_pgbroker.domain.formatting import short_class_name
+from django_pgbroker.domain.states import name_state
 from django_pgbroker.domain.workflows.group_counts import GroupCounts
 from django_pgbroker.presenters.text import job_label, run_group_label
 
@@ -142,6 +143,11 @@ def joined(separator: str, parts: Iterable[Any]) -> Joined | None:
 def name(text: str | None) -> Styled | None:
     """Style a dotted name, such as that of a job type or an exception class."""
     return Styled("name", text) if text else None
+
+
+def job_badge(job: Any) -> Badge:
+    label = name_state(job)
+    return Badge(label, "lost" if label == "awaiting_recovery" else "")
 
 
 def job_link(job_id: int | None, model: str = "job", *, is_id_column: bool = False) -> Link | None:

@@ -1,12 +1,22 @@
 """Read the workers to decide which of them can take a job."""
 
 import json
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
+from typing import NamedTuple
 
 from django_pgbroker.domain.alerts.rules import TOLERANCE
 from django_pgbroker.domain.worker_status import LiveWorker, WorkerStatus, decide_worker_status, list_open_queues
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import CallerGateway, Gateway
+
+
+class AbandonedHandler(NamedTuple):
+    """A handler that ignored a cancellation or timeout, and is still running although its attempt has finished."""
+
+    job_id: int
+    attempt: int
+    worker_id: int
+    worker: str
 
 
 def list_live_workers(gateway: Gateway | CallerGateway, job_type_ids: Iterable[int] = ()) -> list[LiveWorker]:
@@ -41,3 +51,10 @@ def list_live_workers(gateway: Gateway | CallerGateway, job_type_ids: Iterable[i
 def list_served_queues(gateway: Gateway | CallerGateway) -> set[str]:
     """Return the queues that a worker takes jobs from, unless the whole queue is paused."""
     return {name for worker in list_live_workers(gateway) for name in worker.open_queues}
+
+
+def find_abandoned_handlers(gateway: Gateway | CallerGateway, job_ids: Collection[int]) -> list[AbandonedHandler]:
+    """Return those of these jobs, as of the live workers' last heartbeats."""
+    tokens = [token for worker in list_live_workers(gateway) for token in worker.abandoned_tokens] if job_ids else []
+    params = {"ids": array_of_integers(job_ids), "tokens": array_of_integers(tokens)}
+    return [AbandonedHandler(*row) for row in gateway.fetch("find_attempts_by_token", params)] if tokens else []

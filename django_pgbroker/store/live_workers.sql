@@ -19,3 +19,17 @@ select
     concurrency, running_count, coalesce(full_executors, '[]')::text, heartbeat_at, maintenance_group is not null
 from pgbroker.worker
 where stopped_at is null;
+
+
+-- name: find_attempts_by_token
+-- purpose: find the finished attempts of some jobs that had one of some fencing tokens
+-- params:  ids bigint[], tokens bigint[]
+-- returns: job_id, attempt, worker_id, the worker's name
+-- index:   execution_pkey, worker_pkey
+select job_id, attempt, worker_id, (select name from pgbroker.worker where worker.id = worker_id)
+from unnest(%(ids)s::bigint[]) as wanted (id)
+cross join lateral (
+    select job_id, attempt, worker_id from pgbroker.execution
+    where job_id = wanted.id and lease_token = any (%(tokens)s::bigint[])
+    offset 0
+) as found;

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from django_pgbroker.domain.records import ControlCommands, Suspensions
+from django_pgbroker.domain.worker_status import WorkerStatus, decide_worker_status
 from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
@@ -178,7 +179,7 @@ class WorkerControls:
     """A worker's queues and the control commands that it was sent.
 
     Args:
-        end: Why the worker stopped, or ``None`` if it is running.
+        end: Why the worker stopped, which can be ``lost``, or ``None`` if it is running.
         drain: Whether it should finish its running jobs and exit.
         stop: Whether it should stop immediately.
         ordered_concurrency: The requested concurrency, or ``None`` for the value that it started with.
@@ -199,7 +200,9 @@ def lock_worker(gateway: CallerGateway, worker_id: int) -> WorkerControls | None
     rows = gateway.fetch_guarded("lock_worker", {"worker_id": worker_id})
     if not rows:
         return None
-    name, end, queues, drain, stop, requested, paused = rows[0]
+    age, interval, name, end, queues, drain, stop, requested, paused = rows[0]
+    if decide_worker_status(age, interval, has_stopped=end is not None, is_draining=False) is WorkerStatus.LOST:
+        end = WorkerStatus.LOST.value
     return WorkerControls(name, end, _read_queue_names(queues), drain, stop, requested, _read_queue_names(paused))
 
 

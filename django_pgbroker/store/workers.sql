@@ -279,11 +279,13 @@ select (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bi
 -- name: lock_worker
 -- purpose: lock a worker to send it a control command; its heartbeats skip the row meanwhile
 -- params:  worker_id bigint
--- returns: name, stop reason (null: running), queues (JSON object or array), whether to drain, whether to stop, the
---          requested concurrency (null: as at startup), paused queues (JSON array); no row if it doesn't exist
+-- returns: seconds since the heartbeat, heartbeat_seconds, name, stop reason (null: running),
+--          queues (JSON object or array), whether to drain, whether to stop, the requested concurrency (null: as at startup),
+--          paused queues (JSON array); no row if it doesn't exist
 -- locks:   the worker's row
 -- index:   worker_pkey
 select
+    date_part('epoch', pgbroker.clock() - heartbeat_at), heartbeat_seconds,
     name, case when stopped_at is not null then coalesce(stop_reason, 'stopped') end, queues,
     drain_requested_at is not null, stop_requested_at is not null, ordered_concurrency, paused_queues
 from pgbroker.worker

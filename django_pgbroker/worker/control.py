@@ -9,7 +9,7 @@ from django_pgbroker.domain.job_logs import StackCause
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import ClaimedJob, ControlCommands
 from django_pgbroker.domain.stops import STALLED, Stop, StopKind
-from django_pgbroker.domain.worker_status import describe_code, name_throttle
+from django_pgbroker.domain.worker_status import describe_code, name_abandoned, name_throttle
 from django_pgbroker.runtime.db.listener import BREAKERS_CHANGED, read_cancel
 from django_pgbroker.runtime.executors import checksum_executors
 from django_pgbroker.worker.claims import release_matching
@@ -58,6 +58,7 @@ class Controller:
         self._executors_checksum = checksum_executors(session.options.settings)
         self._requested: tuple[int | None, frozenset[str]] = (None, frozenset())
         self._size: int | None = None
+        self._hung: set[int] = set()
         self._paused: frozenset[str] = frozenset()
         self._paused_ids: frozenset[int] = frozenset()
         #: Whether an operator asked the worker to drain or stop.
@@ -76,7 +77,18 @@ class Controller:
         empty = {name for name, each in self._session.options.throttles.items() if not each.count_tokens(now)}
         throttles = [name_throttle(key) for key, each in job_types.items() if each.name in empty] if empty else []
         code = describe_code(self._executors_checksum, {key: each.version for key, each in job_types.items()})
-        return [*(kind.value for kind in self._dispatcher.full_pools()), *throttles, *code]
+        return [
+            *(kind.value for kind in self._dispatcher.full_pools()),
+            *throttles,
+            *code,
+            *map(name_abandoned, self._hung),
+        ]
+
+    def report_hung_handlers(self) -> None:
+        """Send a heartbeat when a handler is abandoned and when it ends, so that the job's page can follow."""
+        if (hung := self._pools.hung_tokens()) != self._hung:
+            self._hung = hung
+            self._keeper.request_heartbeat()
 
     def on_notification(self, payload: str | None) -> None:
         """Wake a queue's pollers. For a cancellation or a breaker change, send a heartbeat to fetch the details."""

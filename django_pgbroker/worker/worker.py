@@ -313,6 +313,7 @@ class Worker:
         self._state.in_flight.check_withheld()
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         self._controller.apply_commands()
+        self._controller.report_hung_handlers()
         for wake in wakes:
             if wake.polls:
                 self._wake(session, wake, is_notified=wake.queue is not None)

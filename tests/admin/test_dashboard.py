@@ -169,7 +169,7 @@ def test_overdue_jobs_are_counted_and_listed(operator, staff_with):
         ({}, "active"),
         ({"queues": {"default": 5}}, "active"),
         ({"queues": ["other"]}, "no_worker"),
-        ({"paused_queues": ["default"]}, "no_worker"),
+        ({"paused_queues": ["default"]}, "paused_on_workers"),
         ({"heartbeat_at": ago(hours=1)}, "no_worker"),
         ({"draining_at": ago(hours=1)}, "no_worker"),
         ({"stopped_at": ago(hours=1)}, "no_worker"),
@@ -180,7 +180,7 @@ def test_a_queue_is_active_only_if_a_worker_claims_from_it(operator, worker, lab
     factories.WorkerFactory(job_type_ids=[factories.JobTypeFactory().pk], **worker)
     cells = cells_of(operator)["default"]
     assert cells.status.label == label
-    assert bool(problem_links(operator)) == (label == "no_worker")
+    assert bool(problem_links(operator)) == (label != "active")
     for url in (list_url("queue"), detail_url("queue", queue.pk)):
         assert cells.badge() in operator.get(url).text
 

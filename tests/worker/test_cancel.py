@@ -3,6 +3,7 @@
 import hashlib
 import threading
 import time
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -11,6 +12,8 @@ from django.db import connection, transaction
 from django_pgbroker import CancelResult, JobFinished, JobState, JobStopped, Snooze, StopKind, cancel_job
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.store.live_workers import find_abandoned_handlers
 from django_pgbroker.worker.control import Controller
 from django_pgbroker.worker.handlers import interruption
 from tests.maintenance.waiting import wait_until
@@ -196,8 +199,11 @@ def test_handler_blocked_in_c_is_abandoned_and_its_late_result_ignored(declare, 
     wait_until(lambda: following.status() is JobState.COMPLETED, "the slot was replaced")
     assert worker._pools.hung_count == 1
     assert "handler.abandoned" in [getattr(record, "event", "") for record in caplog.records]
+    still_running = partial(find_abandoned_handlers, open_caller_gateway("default"), [handle.id, following.id])
+    wait_until(still_running, "the worker has reported the handler")
+    assert [(each.job_id, each.worker_id) for each in still_running()] == [(handle.id, worker.session.worker_id)]
     may_end.set()
-    wait_until(lambda: worker._pools.hung_count == 0, "its thread has ended")
+    wait_until(lambda: worker._pools.hung_count == 0 and not still_running(), "its thread has ended")
     assert wait_for_outcome(handle) == CANCELLED
     assert Execution.objects.filter(job_id=handle.id).count() == 1
 

@@ -142,8 +142,9 @@ class StatusBoard:
             "queue", "pending:", "", "trend", "running:", "later:", "oldest:", "done/s:", wide_columns=(0,)
         )
         for queue in queues[:lines]:
-            lacks_worker = board.status.statuses[queue.name].lacks_worker
-            mark = "paused" if queue.is_paused else "no worker" if lacks_worker else ""
+            status = board.status.statuses[queue.name]
+            is_paused = queue.is_paused or status.label == "paused_on_workers"
+            mark = "paused" if is_paused else "no worker" if status.lacks_worker else ""
             table.add_row(*self._queue_cells(queue, maximum, board.rates.get(queue.name, Rate()), mark))
         _add_caption(table, len(queues) - lines, "No queues yet." if not queues else "")
         return table

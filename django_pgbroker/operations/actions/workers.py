@@ -11,6 +11,7 @@ from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import QueueNotServed, WorkerNotFound
 from django_pgbroker.domain.names import check_queue_name, suggest
 from django_pgbroker.domain.validation import MAX_ID, read_integer
+from django_pgbroker.domain.worker_status import WorkerStatus
 from django_pgbroker.operations.actions.runner import performing
 from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.store.workers import WorkerControls, lock_worker, set_worker_controls
@@ -35,7 +36,7 @@ def drain_worker(
         `False` if the worker was already asked to drain, otherwise `True`.
 
     Raises:
-        WorkerNotFound: The worker does not exist or has stopped.
+        WorkerNotFound: The worker does not exist, has stopped or is lost.
         InvalidOption: An argument is invalid.
         NotPermitted: The user does not have permission for this action.
         BrokerDatabaseError: A database error occurred. Nothing was changed.
@@ -176,7 +177,9 @@ def _require_running(current: WorkerControls | None, worker_id: int) -> WorkerCo
     if current is None:
         raise WorkerNotFound(f"Worker {worker_id} does not exist. {remedy}")
     if current.end is not None:
-        raise WorkerNotFound(f"Worker {worker_id} ({current.name}) has stopped ({current.end}). {remedy}")
+        is_lost = current.end == WorkerStatus.LOST
+        status = "is lost: it has stopped sending heartbeats" if is_lost else f"has stopped ({current.end})"
+        raise WorkerNotFound(f"Worker {worker_id} ({current.name}) {status}. Nothing was changed. {remedy}")
     return current
 
 

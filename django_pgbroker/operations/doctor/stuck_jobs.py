@@ -6,7 +6,7 @@ from shlex import quote
 
 from django_pgbroker.domain.formatting import counted, short_class_name
 from django_pgbroker.domain.limits.rules import LimitScope
-from django_pgbroker.models import JobType, Limit, Queue
+from django_pgbroker.models import JobType, Limit, Queue, Worker
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level, report
 from django_pgbroker.operations.limits.overview import read_usage
@@ -158,12 +158,18 @@ def check_unserved_queues(context: CheckContext) -> Finding:
     figures = {"queues": [encode_unserved_queue(each) for each in queues]}
     if not queues:
         return Finding(Level.OK, "No due jobs are in a queue without a worker.", figures=figures)
-    held = {name for worker in list_live_workers(context.gateway) for name in worker.held_queues}
+    workers = list_live_workers(context.gateway)
+    held = {name for worker in workers for name in worker.held_queues}
+    paused_on = {queue.name: [each.id for each in workers if queue.name in each.paused_queues] for queue in queues}
+    problems = [describe_waiting_queue(each, paused_on[each.name]) for each in queues]
+    steps = [advise([each], context.database) for each in problems[:SHOWN] if each.kind is ProblemKind.PAUSED_QUEUE]
+    if without_worker := [name for name, ids in paused_on.items() if not ids]:
+        steps.append(f"{advise_worker(without_worker, context.database)}.")
     is_on_purpose = all(each.name in held for each in queues)
     return Finding(
         Level.NOTICE if is_on_purpose else Level.WARNING,
-        summarize([describe_waiting_queue(each) for each in queues]),
-        f"{_ON_PURPOSE if is_on_purpose else ''}{advise_worker([each.name for each in queues], context.database)}.",
+        summarize(problems),
+        (_ON_PURPOSE if is_on_purpose else "") + " ".join(steps),
         figures,
     )
 
@@ -179,6 +185,7 @@ def check_stalled_jobs(context: CheckContext) -> Finding:
 
 def check_problems(context: CheckContext) -> Finding:
     found = [each for each in read_status(context.database).problems if each.kind not in _CHECKED_ELSEWHERE]
+    found = [each for each in found if each.sentence.model is not Worker]  # See check_unserved_queues().
     figures = {"problems": [each.as_json(context.database) for each in found]}
     if not found:
         return Finding(

@@ -105,11 +105,14 @@ def describe_unserved_queue(name: str, queue_id: int | None = None) -> Problem:
     return Problem(ProblemKind.NO_WORKER, sentence, f"pgbroker_worker --queues {quote(name)}")
 
 
-def describe_waiting_queue(queue: UnservedQueue) -> Problem:
-    """Like ``describe_unserved_queue()``, with the queue's due jobs."""
+def describe_waiting_queue(queue: UnservedQueue, paused_on: Sequence[int] = ()) -> Problem:
+    """Like ``describe_unserved_queue()``, with the queue's due jobs. ``paused_on`` has workers that can resume it."""
     text = ngettext("%(count)s job waiting for %(wait)s", "%(count)s jobs waiting for up to %(wait)s", queue.jobs)
     values = {"count": format_capped(queue.jobs, MAX_DUE_JOBS), "wait": describe_seconds(queue.wait_seconds)}
-    return describe_unserved_queue(queue.name, queue.id).with_details(text % values)
+    problem = (
+        describe_paused_workers(queue.name, paused_on) if paused_on else describe_unserved_queue(queue.name, queue.id)
+    )
+    return problem.with_details(text % values)
 
 
 def describe_unknown_type(name: str, jobs: int | None = None, queue: str | None = None) -> Problem:
@@ -158,6 +161,17 @@ def describe_long_task(job_type: str, job_id: int) -> Problem:
 def describe_paused_queue(name: str, queue_id: int) -> Problem:
     sentence = Link(_("The queue %s is paused") % name, Queue, queue_id)
     return Problem(ProblemKind.PAUSED_QUEUE, sentence, f"pgbroker_queues resume {quote(name)}")
+
+
+def describe_paused_workers(name: str, worker_ids: Sequence[int]) -> Problem:
+    text = ngettext(
+        "The queue %(name)s is paused on worker %(ids)s",
+        "The queue %(name)s is paused on workers %(ids)s",
+        len(worker_ids),
+    )
+    ids = list(map(str, worker_ids))
+    sentence = Link(text % {"name": name, "ids": list_some(ids)}, Worker, worker_ids[0] if len(ids) == 1 else None)
+    return Problem(ProblemKind.PAUSED_QUEUE, sentence, f"pgbroker_workers resume-queue {quote(name)} {' '.join(ids)}")
 
 
 def describe_slow_queue(name: str, queue_id: int, objective: float, burn_rate: float, wait_seconds: float) -> Problem:

@@ -96,16 +96,22 @@ def list_problems(
 def _queues_without_worker(queues: Sequence[QueueStatus], *, has_workers: bool) -> Iterator[Problem]:
     """An empty queue may no longer be in use, or have a misspelled name, so it is no problem."""
     found = []
-    if suspects := {each.queue.name for each in queues if each.lacks_worker and not each.queue.is_paused}:
+    if suspects := {each.queue.name: each for each in queues if each.lacks_worker and not each.queue.is_paused}:
         served = [each.queue.name for each in queues if each.queue.name not in suspects]
         found = find_unserved_queues(open_caller_gateway(queues[0].queue._state.db), served)
-    unserved = [descriptions.describe_waiting_queue(each) for each in found if each.name in suspects]
+    unserved = [
+        descriptions.describe_waiting_queue(each, suspects[each.name].paused_on)
+        for each in found
+        if each.name in suspects
+    ]
     yield from unserved
     is_used = any(
         get_settings().database_of(each.queue.name, each.queue._state.db) == each.queue._state.db for each in queues
     )
     if is_used and not (unserved or has_workers):
-        yield descriptions.describe_no_workers()
+        jobs = sum(each.unrecovered for each in queues)
+        text = ngettext("%s job awaits recovery", "%s jobs await recovery", jobs) % f"{jobs:,}"
+        yield descriptions.describe_no_workers().with_details(text if jobs else None)
 
 
 def _unknown_types(jobs: Rows, scanned: int) -> Iterator[Problem]:
@@ -155,9 +161,14 @@ def _slow_queues(queues: Sequence[QueueStatus], latencies: Mapping[str, Latency]
     for status in queues:
         queue, latency = status.queue, latencies.get(status.queue.name)
         if latency and not queue.is_paused and latency.is_missed(wait := status.wait_seconds):
-            yield descriptions.describe_slow_queue(
+            problem = descriptions.describe_slow_queue(
                 queue.name, queue.pk, latency.objective_seconds, latency.burn_rate_1h, wait
             )
+            if status.paused_on:
+                problem = problem._replace(
+                    command=descriptions.describe_paused_workers(queue.name, status.paused_on).command
+                )
+            yield problem
 
 
 def find_open_breakers(breakers: Rows) -> Rows:

@@ -79,6 +79,10 @@ class WorkerOverview:
     def open_queues(self) -> frozenset[str]:
         return list_open_queues(self.presence, self.queues, self.paused_queues)
 
+    def has_paused(self, queue: str) -> bool:
+        """Return whether it would take jobs from the queue if an operator resumed it there."""
+        return queue in self.paused_queues and queue in list_open_queues(self.presence, self.queues, ())
+
 
 def count_live_workers(workers: Iterable[WorkerOverview]) -> int:
     """Count the workers that are alive or draining."""
@@ -140,11 +144,11 @@ def list_workers(database: str) -> list[WorkerOverview]:
         WorkerOverview(
             id=worker.pk,
             name=worker.name,
-            presence=liveness_of(worker, worker.read_at),
+            presence=presence,
             heartbeat_seconds_ago=_seconds_between(worker.heartbeat_at, worker.read_at) or 0.0,
             queues=worker.queues,
             concurrency=worker.concurrency,
-            running=worker.running_count,
+            running=0 if presence is WorkerStatus.LOST else worker.running_count,
             hostname=worker.hostname,
             process_id=worker.process_id,
             version=worker.version,
@@ -152,7 +156,7 @@ def list_workers(database: str) -> list[WorkerOverview]:
             ordered_concurrency=worker.ordered_concurrency,
             paused_queues=tuple(worker.paused_queues),
         )
-        for worker in workers[:WORKER_LIMIT]
+        for worker, presence in ((each, liveness_of(each, each.read_at)) for each in workers[:WORKER_LIMIT])
     ]
 
 

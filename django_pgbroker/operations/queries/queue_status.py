@@ -6,12 +6,12 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, NamedTuple
 
-from django.db.models import Exists, OuterRef, QuerySet
+from django.db.models import Case, Exists, OuterRef, QuerySet, Value, When
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Breaker, Job
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.models.jobs import PREFETCHED
+from django_pgbroker.models.jobs import AWAITS_RECOVERY, PREFETCHED
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.queries.overview import WorkerOverview
 from django_pgbroker.store.statistics import COUNT_BOUND, measure_queues
@@ -40,17 +40,24 @@ class Depth(NamedTuple):
 
 @dataclass(frozen=True)
 class QueueStatus:
-    """A queue's depths, and the number of live ``workers`` that claim jobs from it."""
+    """A queue's depths, and the number of live ``workers`` that claim jobs from it.
+
+    Attributes:
+        unrecovered: The number of claimed jobs that await recovery. Like ``prefetched``, they don't count as running.
+        paused_on: The IDs of the live workers that have paused it.
+    """
 
     queue: Any
     depths: dict[JobState, Depth]
     oldest_pending_at: datetime | None
     workers: int
     prefetched: int
+    unrecovered: int
+    paused_on: Sequence[int]
 
     @property
     def has_jobs(self) -> bool:
-        return any(depth.jobs for depth in self.depths.values())
+        return bool(self.unrecovered) or any(depth.jobs for depth in self.depths.values())
 
     @property
     def lacks_worker(self) -> bool:
@@ -70,6 +77,8 @@ class QueueStatus:
             return "paused"
         if self.queue.is_held:
             return "held_by_breaker"
+        if self.paused_on and not self.workers:
+            return "paused_on_workers"
         return "active" if self.workers else "no_worker" if self.has_jobs else "unused"
 
 
@@ -92,13 +101,27 @@ def read_queue_statuses(queues: Sequence[Any], workers: Sequence[WorkerOverview]
         bound = 1_001 if len(queues) <= 20 else 101
         samples = _read_samples(measure_queues(open_caller_gateway(queues[0]._state.db), bound), bound) | samples
     served = Counter(name for worker in workers for name in worker.open_queues)
-    claimed: Counter[tuple[int, bool]] = Counter()
+    pausing = [worker for worker in workers if worker.paused_queues]
+    claimed: Counter[tuple[int, str]] = Counter()
     if 0 < sum(depths[JobState.RUNNING].jobs for depths, _ in samples.values()) < _MAX_CLAIMED:
-        jobs = Job.objects.using(queues[0]._state.db).filter(state=JobState.RUNNING).annotate(is_prefetched=PREFETCHED)
-        claimed.update(jobs.order_by("id").values_list("queue_id", "is_prefetched")[:_MAX_CLAIMED])
+        jobs = Job.objects.using(queues[0]._state.db).filter(state=JobState.RUNNING)
+        kind = Case(
+            When(AWAITS_RECOVERY, Value("lost")), When(PREFETCHED, Value("prefetched")), default=Value("running")
+        )
+        claimed.update(jobs.order_by("id").values_list("queue_id", kind)[:_MAX_CLAIMED])
         for queue_id, (depths, _) in samples.items():
-            depths[JobState.RUNNING] = Depth(claimed[queue_id, False], is_exact=claimed.total() < _MAX_CLAIMED)
-    return [QueueStatus(queue, *samples[queue.pk], served[queue.name], claimed[queue.pk, True]) for queue in queues]
+            depths[JobState.RUNNING] = Depth(claimed[queue_id, "running"], is_exact=claimed.total() < _MAX_CLAIMED)
+    return [
+        QueueStatus(
+            queue,
+            *samples[queue.pk],
+            workers=served[queue.name],
+            prefetched=claimed[queue.pk, "prefetched"],
+            unrecovered=claimed[queue.pk, "lost"],
+            paused_on=[each.id for each in pausing if each.has_paused(queue.name)],
+        )
+        for queue in queues
+    ]
 
 
 def _has_recent_sample(queue: Any) -> bool:

@@ -18,15 +18,15 @@ _TEXTS = {
     ),
     WaitCause.LEASE_EXPIRED: (
         gettext_noop(
-            "The lease has expired: the worker has died or is frozen, or the handler missed its heartbeat. Maintenance "
-            "reclaims the job while another worker is running."
+            "The job awaits recovery: its worker has died or is frozen, or the handler missed its heartbeat. "
+            "Maintenance reclaims the job while another worker is running."
         ),
         _LIST_WORKERS,
     ),
     WaitCause.QUEUE_PAUSED: (gettext_noop("The queue is paused."), "pgbroker_queues resume %(queue)s"),
     WaitCause.NO_WORKER: (gettext_noop("No worker serves this queue. Start one."), _START_WORKER),
     WaitCause.WORKERS_PAUSED: (
-        gettext_noop("An operator has paused this queue on every worker that can run the job."),
+        gettext_noop("An operator has paused this queue on every worker that can run the job. Resume it there."),
         _LIST_WORKERS,
     ),
     WaitCause.UNKNOWN_TYPE: (

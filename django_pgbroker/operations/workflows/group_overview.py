@@ -17,6 +17,7 @@ from django_pgbroker.domain.workflows.group_filter import EVERY_GROUP, GroupFilt
 from django_pgbroker.models import ArchivedJob, Job, RunGroup
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.index_scan import has_id
+from django_pgbroker.models.jobs import AWAITS_RECOVERY
 from django_pgbroker.models.managers import in_group
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page, read_page
@@ -163,7 +164,7 @@ def read_group(group: Any, using: str | None = None) -> GroupDetail:
     edges = queries.read_edges(gateway, (), [group.pk], SHOWN_ROWS)
     labels = queries.describe_jobs(gateway, [edge.job_id for edge in edges]) if edges else {}
     edges = [edge.with_job_state(labels) for edge in edges]
-    live = _with_names(Job.objects.using(database))
+    live = _with_names(Job.objects.using(database).annotate(awaits_recovery=AWAITS_RECOVERY))
     dead = _with_names(ArchivedJob.objects.using(database).filter(state=JobState.DEAD))
     dead = dead.defer("arguments", "headers", "result", "progress")
     open_members, dead_members = _read_members(live, group.pk), _read_members(dead, group.pk)

@@ -111,6 +111,11 @@ class Pools:
     def lingering_tokens(self) -> set[int]:
         return set().union(*(pool.lingering_tokens() for pool in self))
 
+    def hung_tokens(self) -> set[int]:
+        """Return the fencing tokens of the abandoned handlers that are still running."""
+        tokens = {token for pool in self if pool.hung_count for token in pool.lingering_tokens()}
+        return tokens and tokens - {each.claim.lease_token for each in self.running()}
+
     def read_stacks(self, lease_tokens: Collection[int]) -> dict[int, str]:
         return {token: stack for pool in self for token, stack in pool.read_stacks(lease_tokens).items()}
 
