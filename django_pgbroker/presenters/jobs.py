@@ -32,6 +32,7 @@ from django_pgbroker.presenters.values import (
     Styled,
     Table,
     error_excerpt,
+    job_badge,
     job_link,
     joined,
     name,
@@ -69,6 +70,7 @@ def job_sections(
     traceback = detail.current_failure.traceback if detail.current_failure and has_traceback else None
     return [
         _summary(detail, task),
+        *_abandoned(detail),
         _wait_causes(detail),
         *_stack(detail),
         *([task.call] if task else _arguments(detail)),
@@ -80,7 +82,7 @@ def job_sections(
         *dependency_sections(detail.dependencies, job.tenant.name),
         *_occurrence(detail),
         *(() if task else _retries(detail)),
-        *(_live_times(job) if detail.is_live else _finished_times(job)),
+        *(_live_times(detail) if detail.is_live else _finished_times(job)),
         Section(_("Details"), _detail_fields(detail)),
         Section(
             _("Headers"),
@@ -91,7 +93,7 @@ def job_sections(
 
 
 def state_badge(detail: JobDetail) -> Badge:
-    return Badge("prefetched" if detail.is_prefetched else detail.state.label)
+    return job_badge(detail.job)
 
 
 def error_group_link(fingerprint: int | None) -> Link | None:
@@ -121,6 +123,22 @@ def _summary(detail: JobDetail, task: TaskView | None) -> Section:
         ),
     ]
     return JobSection(_("Job"), fields, remark=detail.state_help, layout="summary")
+
+
+def _abandoned(detail: JobDetail) -> list[Section]:
+    remark = _(
+        "The handler didn't stop after a cancellation or timeout, and may still be writing. To end it, stop the worker."
+    )
+    return [
+        JobSection(
+            _("Attempt %(number)s is still running") % {"number": each.attempt},
+            [(_("Worker"), Link("worker", each.worker_id, each.worker))],
+            remark=remark,
+            tone="amber",
+            layout="wait",
+        )
+        for each in detail.abandoned
+    ]
 
 
 def _wait_causes(detail: JobDetail) -> Section:
@@ -243,7 +261,8 @@ def _occurrence(detail: JobDetail) -> list[Section]:
     return [Section(_("Occurrence"), fields)]
 
 
-def _live_times(job: Any) -> list[Section]:
+def _live_times(detail: JobDetail) -> list[Section]:
+    job = detail.job
     times = [
         (_("Created"), job.created_at),
         (_("Due"), job.available_at),
@@ -255,7 +274,7 @@ def _live_times(job: Any) -> list[Section]:
         (_("Fencing token"), str(job.lease_token)),
         (_("Claimed"), job.leased_at),
         (_("Lease expires"), job.lease_expires_at),
-        (_("Lease age"), job.leased_at and job.read_at - job.leased_at),
+        *(() if detail.awaits_recovery else [(_("Lease age"), job.leased_at and job.read_at - job.leased_at)]),
     ]
     return [Section(_("Timing"), times), Section(_("Lease"), () if job.lease_token is None else lease)]
 

@@ -120,7 +120,7 @@ def test_the_page_counts_jobs_apart_from_their_attempts(operator, retrying_ids):
     unfinished, dead, attempts = facts_of_error(operator)
 
     assert [strip_tags(str(each)) for each in (unfinished, dead, attempts)] == ["4", "0", "8"]
-    assert href(unfinished) == f"{list_url('job')}?fingerprint={ErrorGroup.objects.get().pk:016x}"
+    assert {job.pk for job in operator.get(href(unfinished)).context["cl"].result_list} == set(retrying_ids)
 
 
 def test_a_job_counts_only_for_its_latest_error(retrying_ids):
@@ -136,7 +136,7 @@ def test_a_job_counts_only_for_its_latest_error(retrying_ids):
 def test_the_page_follows_a_redrive_without_waiting_for_maintenance(operator, dead_ids):
     redrive_jobs(dead_ids[:1], actor="test")
 
-    assert [strip_tags(str(each)) for each in facts_of_error(operator)] == ["1", "2", "3"]
+    assert [strip_tags(str(each)) for each in facts_of_error(operator)] == ["0", "2", "3"]
 
 
 @pytest.mark.parametrize("days", [0, 3])

@@ -1,6 +1,6 @@
 """Pages and commands agree on which workers and handlers are alive, even if no maintenance has run."""
 
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from django.utils import timezone
@@ -8,13 +8,17 @@ from django.utils.html import strip_tags
 
 from django_pgbroker import drain_worker, pause_queue_on_worker, resize_worker, resume_queue_on_worker, stop_worker
 from django_pgbroker.domain.errors import WorkerNotFound
-from django_pgbroker.domain.states import JobState
-from django_pgbroker.models import AuditEntry
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.worker_status import name_abandoned
+from django_pgbroker.models import AuditEntry, Worker
+from django_pgbroker.operations.queries.job_detail import read_job
 from django_pgbroker.operations.queries.status import read_status
 from django_pgbroker.operations.queries.tenants import read_tenant_statuses
+from django_pgbroker.operations.queries.wait_causes import WaitCause
 from tests import factories
 from tests.admin.pages import detail_url, list_url, sections_of
 from tests.admin.test_dashboard import URL
+from tests.management.commands import run
 
 pytestmark = pytest.mark.django_db
 
@@ -79,6 +83,7 @@ def test_jobs_that_await_recovery_are_not_counted_as_running(operator, orphan):
     assert [each.running for each in status.workers if each.id == orphan.worker_id] == [0]
     for address in (URL, list_url("queue"), detail_url("queue", orphan.queue_id), list_url("tenant")):
         assert "2 awaiting recovery" in operator.get(address).text
+    assert "2 awaiting recovery" in run("pgbroker_status").out
 
 
 def test_a_queue_that_is_paused_on_its_worker_is_to_be_resumed_there(operator):
@@ -91,3 +96,32 @@ def test_a_queue_that_is_paused_on_its_worker_is_to_be_resumed_there(operator):
     factories.WorkerFactory(job_type_ids=[job.job_type_id])
     assert read_status("default").problems == []
     assert "paused on 1 worker" in strip_tags(operator.get(URL).text)
+    assert "paused on 1 worker" in run("pgbroker_status").out
+
+
+def test_the_job_page_shows_that_the_job_awaits_recovery(operator, orphan):
+    page = operator.get(detail_url("job", orphan.pk)).text
+
+    assert "awaiting recovery" in page
+    assert "Lease age" not in page
+    assert "/stack/" not in page
+    assert read_job(orphan.pk).wait_causes == (WaitCause.LEASE_EXPIRED,)
+
+
+@pytest.fixture
+def abandoned():
+    """A cancelled job whose handler runs on."""
+    job = factories.ArchivedJobFactory(state=JobState.CANCELLED)
+    worker = factories.WorkerFactory(full_executors=[name_abandoned(7)])
+    return factories.ExecutionFactory(job_id=job.pk, lease_token=7, worker=worker, outcome=Outcome.CANCELLED)
+
+
+@pytest.mark.parametrize("change", [{"full_executors": []}, {"heartbeat_at": datetime(2020, 1, 1, tzinfo=UTC)}])
+def test_the_job_page_shows_an_abandoned_handler_until_it_or_its_worker_ends(operator, abandoned, change):
+    address = detail_url("archivedjob", abandoned.job_id)
+    assert "is still running" in operator.get(address).text
+    assert [each.worker_id for each in read_job(abandoned.job_id).abandoned] == [abandoned.worker_id]
+
+    Worker.objects.update(**change)
+
+    assert "is still running" not in operator.get(address).text

@@ -23,13 +23,12 @@ from django_pgbroker.admin.job_list.filters import TenantFilter
 from django_pgbroker.admin.pagination import KeysetChangeList, Window
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import REDRIVE_GROUP
-from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.domain.workflows.group_counts import GroupCounts
 from django_pgbroker.models import Job, RunGroup
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.state_labels import state_label
-from django_pgbroker.presenters.text import format_count, run_group_label
+from django_pgbroker.presenters.text import format_count, run_group_label, tenant_label, with_tenant
 from django_pgbroker.presenters.values import Section, job_link
 
 
@@ -159,10 +158,10 @@ class RunGroupAdmin(RestrictedColumns, ActionAdmin):
         if group.parent is not None:
             within = _("in run group %(name)s") % {"name": group.parent.name}
             name = format_html('<span class="pgb-quiet" title="{}">↳</span>\N{NO-BREAK SPACE}{}', within, name)
-        return format_html("{}{}", name, under(_describe_tenant(group)))
+        return format_html("{}{}", name, under(tenant_label(group.tenant.name)))
 
     def describe_row(self, row: RunGroup) -> str:
-        return run_group_label(_qualified_name(row))
+        return run_group_label(with_tenant(row.name, row.tenant.name))
 
     def describe_row_briefly(self, row: RunGroup) -> str:
         return _("this run group")
@@ -185,7 +184,7 @@ class RunGroupAdmin(RestrictedColumns, ActionAdmin):
         }
 
     def get_heading(self, obj: RunGroup) -> str:
-        return _("Run group %(name)s") % {"name": _qualified_name(obj)}
+        return _("Run group %(name)s") % {"name": with_tenant(obj.name, obj.tenant.name)}
 
     @admin.display(description=gettext_lazy("state"))
     def state_badge(self, group: Any) -> str:
@@ -230,11 +229,3 @@ def _read_counts(group: Any) -> GroupCounts:
         [group.overview] = describe_groups([group])
     counts: GroupCounts = group.overview.counts
     return counts
-
-
-def _describe_tenant(group: Any) -> str:
-    return "" if group.tenant.name == DEFAULT_TENANT else _("tenant %(name)s") % {"name": group.tenant.name}
-
-
-def _qualified_name(group: Any) -> str:
-    return f"{group.name} ({tenant})" if (tenant := _describe_tenant(group)) else str(group.name)

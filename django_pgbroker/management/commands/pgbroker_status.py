@@ -12,6 +12,7 @@ from django.db import DatabaseError
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.formatting import counted, describe_age, describe_seconds, short_class_name
+from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.text import make_printable
 from django_pgbroker.domain.worker_status import describe_queues
 from django_pgbroker.management.base import DatabaseCommand, add_database_option
@@ -209,11 +210,17 @@ def _queue_lines(status: Status) -> list[str]:
 
 
 def _queue_row(queue: QueueOverview, current: QueueStatus) -> tuple[str, ...]:
-    depths = (queue.pending, queue.running, queue.scheduled, queue.parked, queue.blocked)
+    running = current.depths[JobState.RUNNING].jobs if current.unrecovered else queue.running
+    depths = (queue.pending, running, queue.scheduled, queue.parked, queue.blocked)
     oldest, sampled = queue.oldest_pending_seconds, queue.sampled_seconds_ago
     on_broker = find_broker_queue(queue.name)
     unserved = "no worker" if current.has_jobs or on_broker else "unused"
     status = _describe_pause(queue) if current.workers or queue.is_paused else unserved
+    if current.paused_on and not queue.is_paused:
+        paused = f"paused on {counted(len(current.paused_on), 'worker')}"
+        status = f"{status}, {paused}" if current.workers else paused
+    if current.unrecovered:
+        status += f", {current.unrecovered:,} awaiting recovery"
     return (
         queue.name,
         "-" if oldest is None else describe_seconds(oldest),

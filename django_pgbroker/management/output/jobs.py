@@ -221,6 +221,8 @@ def encode_job_detail(detail: JobDetail, history: Sequence[Any]) -> dict[str, An
         "limited_by": [_encode_wait(wait) for wait in detail.limit_waits],
         "tags": list(detail.tags),
         "is_prefetched": detail.is_prefetched,
+        "awaits_recovery": detail.awaits_recovery,
+        "abandoned_on": [each.worker_id for each in detail.abandoned],
         "run_group_id": job.run_group_id,
         **{field.name: getattr(payload_row, field.name, None) for field in PayloadFields._meta.fields},
         "arguments": detail.arguments,

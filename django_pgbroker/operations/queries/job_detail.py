@@ -28,7 +28,7 @@ from django_pgbroker.domain.states import (
 from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.models import ArchivedJob, Breaker, Execution, Job, JobStep, JobTag, Schedule
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.models.jobs import PREFETCHED, PREFETCHED_HELP
+from django_pgbroker.models.jobs import AWAITS_RECOVERY, PREFETCHED, PREFETCHED_HELP
 from django_pgbroker.models.managers import with_titles
 from django_pgbroker.models.sizes import EstimatedSize
 from django_pgbroker.operations.databases import open_caller_gateway
@@ -39,7 +39,7 @@ from django_pgbroker.operations.queries.wait_causes import LiveJob, WaitCause, f
 from django_pgbroker.operations.workflows.dependency_graph import JobDependencies, read_dependencies
 from django_pgbroker.runtime.encryption import find_sensitive, redact_arguments
 from django_pgbroker.runtime.hidden_arguments import find_secrets_in, hide_arguments
-from django_pgbroker.store.live_workers import list_live_workers
+from django_pgbroker.store.live_workers import AbandonedHandler, find_abandoned_handlers, list_live_workers
 
 #: The maximum number of executions and steps that are read with one job.
 SHOWN_ROWS = 50
@@ -69,6 +69,7 @@ class JobDetail:
             ``result`` unless it ``is_loaded``.
         schedule_id: The schedule of ``occurrence``, unless it has been deleted.
         stack: The newest ``JobLog`` row with a stack.
+        abandoned: The handlers of finished attempts that are still running.
     """
 
     job: Any
@@ -87,6 +88,7 @@ class JobDetail:
     tags: tuple[str, ...]
     stack: Any = None
     wait_causes: tuple[WaitCause, ...] = ()
+    abandoned: tuple[AbandonedHandler, ...] = ()
 
     @property
     def state(self) -> JobState:
@@ -98,7 +100,11 @@ class JobDetail:
 
     @property
     def is_prefetched(self) -> bool:
-        return self.is_live and self.job.is_prefetched
+        return self.is_live and self.job.is_prefetched and not self.awaits_recovery
+
+    @property
+    def awaits_recovery(self) -> bool:
+        return bool(getattr(self.job, "awaits_recovery", False))
 
     @property
     def current_failure(self) -> Any:
@@ -142,7 +148,7 @@ def with_job_names(jobs: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
     # Prefetch tables that can be large: with statistics taken while one was empty, a join scans it for each job.
     related = ("worker", "progress", "run_group") if jobs.model is Job else ("run_group",)
     if jobs.model is Job:
-        jobs = jobs.annotate(is_prefetched=PREFETCHED)
+        jobs = jobs.annotate(is_prefetched=PREFETCHED, awaits_recovery=AWAITS_RECOVERY)
     return with_titles(jobs.select_related("queue", "job_type", "tenant").prefetch_related(*related))
 
 
@@ -166,6 +172,7 @@ def read_job_detail(job: Any, using: str | None = None, *, max_step_bytes: float
     last_failure = next((each for each in executions if each.traceback), None)
     if last_failure is None and len(executions) == SHOWN_ROWS:
         last_failure = history.filter(traceback__isnull=False).first()
+    may_run_on = any(each.outcome != Outcome.COMPLETED for each in executions)
     occurrence = read_occurrence(json.dumps(payload_row.headers)) if payload_row and payload_row.headers else None
     schedules = Schedule.objects.using(database).filter(tenant_id=job.tenant_id).values_list("pk", flat=True)
     detail = JobDetail(
@@ -184,6 +191,7 @@ def read_job_detail(job: Any, using: str | None = None, *, max_step_bytes: float
         schedule_id=schedules.filter(name=occurrence.schedule).first() if occurrence else None,
         tags=tuple(sorted(JobTag.objects.using(database).filter(job_id=job.pk).values_list("tag", flat=True))),
         stack=read_latest_stack(job.pk, database),
+        abandoned=tuple(find_abandoned_handlers(open_caller_gateway(database), [job.pk] if may_run_on else [])),
     )
     detail = _without_secrets(detail)
     return replace(detail, wait_causes=_read_wait_causes(detail, database)) if detail.is_live else detail
@@ -222,6 +230,8 @@ def _without_secrets(detail: JobDetail) -> JobDetail:
 
 
 def _read_wait_causes(detail: JobDetail, database: str) -> tuple[WaitCause, ...]:
+    if detail.awaits_recovery:
+        return (WaitCause.LEASE_EXPIRED,)
     job = detail.job
     # A pending job is only parked when a worker finds it.
     blockers = _read_blockers(job, database) if detail.state is JobState.PENDING else detail.blockers

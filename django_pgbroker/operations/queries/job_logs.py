@@ -56,7 +56,7 @@ def read_records(job_id: int, database: str, *, follow: bool = False) -> Iterato
 
 
 def is_running(job: Any) -> bool:
-    return bool(job.state == JobState.RUNNING)
+    return bool(job.state == JobState.RUNNING) and not getattr(job, "awaits_recovery", False)
 
 
 def can_show_stack(job: Any) -> bool:

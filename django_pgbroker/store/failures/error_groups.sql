@@ -229,7 +229,7 @@ cross join lateral (
 -- No index finds jobs by error. If there are too many to check, this also looks where retries gather: at the head of the
 -- recent errors' queues, and around the ID of each error's latest job, because jobs that are enqueued together tend to
 -- fail together. The job types take turns in the sample, so that a flood of one doesn't hide the others.
--- A claim counts an attempt, and a redrive resets them.
+-- A claim counts an attempt, and a redrive resets them. For one error, the condition is that of the list's has_error().
 with newest as materialized (
     select id, tenant_id, queue_id, job_type_id, state, attempt, created_at
     from pgbroker.job
@@ -282,9 +282,9 @@ seen as (
 ),
 candidate as materialized (
     select *, count(*) over () as total
-    from (select *, attempt > (state = {{ job.running }})::int as is_retry from seen) as judged
-    where is_retry or %(fingerprint)s::bigint is not null
-    order by is_retry desc, row_number() over (partition by is_retry, job_type_id order by md5(id::text))
+    from seen
+    where attempt > (state = {{ job.running }} and %(fingerprint)s::bigint is null)::int
+    order by row_number() over (partition by job_type_id order by md5(id::text))
     limit %(inspected)s::bigint
 ),
 counted as (
