@@ -1,23 +1,24 @@
 """The admin pages of the audit log, and the "History" section of other objects' pages."""
 
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, ClassVar
 
-from django.contrib import admin, messages
+from django.contrib import admin
 from django.http import HttpRequest
+from django.utils.html import format_html
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.access import Viewer
 from django_pgbroker.admin.base import ReadOnlyAdmin, Rows
-from django_pgbroker.admin.display import NOTHING, is_id, relative_time
+from django_pgbroker.admin.display import NOTHING, breakable, is_id, relative_time, under
 from django_pgbroker.admin.failures.error_names import name_errors, parse_fingerprint
 from django_pgbroker.admin.filters import ActionFilter, ActorFilter, SourceFilter
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.domain.validation import remove_result_key
 from django_pgbroker.models import AuditEntry, ErrorGroup
-from django_pgbroker.presenters.text import job_label, pretty_json, run_group_label, source_label
+from django_pgbroker.presenters.text import job_label, pretty_json, run_group_label, source_label, tenant_label
 from django_pgbroker.presenters.values import Link, Section, Table
 
 #: The maximum number of entries that a search by job ID finds, newest first.
@@ -56,35 +57,45 @@ class AuditEntryAdmin(ReadOnlyAdmin):
     """The audit log, newest first."""
 
     changelist_class = AuditChangeList
-    list_display = ("action", "done_to", "count", "actor", "occurred", "reason", "source_name")
+    list_display = ("action_name", "done_to", "count", "actor", "occurred", "reason", "source_name")
     list_filter = (ActionFilter, ActorFilter, SourceFilter)
     list_defer = ("before", "after")
     note = gettext_lazy("Actions performed from the admin, management commands and code, newest first.")
     empty_note = gettext_lazy("No actions have been recorded.")
-    search_help_text = gettext_lazy("Search by job ID.")
+    search_fields: ClassVar[tuple[str, ...]] = (
+        "reason",
+        "actor",
+        "action",
+        *(f"target__{key}" for key in ("name", "queue", "limit", "signal", "job_type", "breaker", "tenant")),
+    )
+    search_help_text = gettext_lazy("Search by part of a reason, actor, action or target name, or by job ID (#12).")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         return super().get_queryset(request).select_related("tenant")
 
-    def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
+    def find_by_id(self, queryset: Rows, number: int) -> Rows:
         """Find the entries for a job ID, using the index on targets."""
         from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
 
-        term = remove_result_key(search_term.strip().removeprefix("#"))
-        if not term:
-            return queryset, False
-        if not is_id(term):
-            self.message_user(request, str(self.search_help_text), messages.WARNING)
-            return queryset.none(), False
-        page = read_audit(AuditQuery(job_id=int(term)), limit=_MAX_SEARCH_RESULTS)
-        return queryset.filter(pk__in=[entry.pk for entry in page.rows]), False
+        page = read_audit(AuditQuery(job_id=number), limit=_MAX_SEARCH_RESULTS)
+        return queryset.filter(pk__in=[entry.pk for entry in page.rows])
+
+    def find_exact_matches(self, queryset: Rows, term: str) -> Rows:
+        """A number without ``#`` can be a job ID as well as part of a reason."""
+        number = remove_result_key(term.removeprefix("#"))
+        return self.find_by_id(queryset, int(number)) if is_id(number) else queryset.none()
 
     def get_heading(self, obj: AuditEntry) -> str:
         return str(obj)
 
     @admin.display(description=gettext_lazy("target"))
-    def done_to(self, entry: AuditEntry) -> str:
-        return getattr(entry, "error_name", "") or describe_target(entry.target)
+    def done_to(self, entry: Any) -> SafeString:
+        tenant = tenant_label(entry.tenant.name) if entry.tenant else ""
+        return format_html("{}{}", _name_target(entry), under(tenant))
+
+    @admin.display(description=gettext_lazy("action"))
+    def action_name(self, entry: AuditEntry) -> SafeString:
+        return breakable(entry.action)
 
     @admin.display(description=gettext_lazy("source"))
     def source_name(self, entry: AuditEntry) -> str:
@@ -100,7 +111,7 @@ class AuditEntryAdmin(ReadOnlyAdmin):
         _add_error_names(Viewer(self.admin_site, request), [obj])
         facts = [
             (_("Action"), obj.action),
-            (_("Target"), self.done_to(obj)),
+            (_("Target"), _name_target(obj)),
             (_("Count"), obj.count),
             (_("Actor"), obj.actor),
             (_("Source"), source_label(obj.source)),
@@ -125,6 +136,10 @@ def _add_error_names(viewer: Viewer, entries: Iterable[Any]) -> None:
     names = name_errors(fingerprints.values())
     for entry, fingerprint in fingerprints.items():
         entry.error_name = names.get(fingerprint, "")
+
+
+def _name_target(entry: AuditEntry) -> str:
+    return getattr(entry, "error_name", "") or describe_target(entry.target)
 
 
 def describe_target(target: Any) -> str:

@@ -1,16 +1,17 @@
-"""``ReadOnlyAdmin``, the base of all admin classes: search by ID, keyset pagination and a detail page of sections.
+"""``ReadOnlyAdmin``, the base of all admin classes: search, keyset pagination and a detail page of sections.
 
 Lists load related rows of large tables with ``prefetch_related()`` instead of a join. If a table's statistics were
 collected while it was empty, a join would scan all of it for each row of the page.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from functools import wraps
+from functools import reduce, wraps
+from operator import or_
 from typing import TYPE_CHECKING, Any, ClassVar, override
 
 from django.contrib import admin, messages
 from django.contrib.admin import AdminSite, ShowFacets
-from django.db.models import Model, QuerySet
+from django.db.models import Model, Q, QuerySet
 from django.forms import Media
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect, QueryDict
 from django.urls import URLPattern, reverse
@@ -63,7 +64,8 @@ class ReadOnlyAdmin(_ModelAdmin):
     list_per_page = 100
     show_full_result_count = False
     show_facets = ShowFacets.NEVER
-    search_fields: ClassVar[tuple[str, ...]] = ("id",)  # Shows the box. See get_search_results().
+    #: The text columns that the search box looks in. With ``id`` alone, it finds only IDs.
+    search_fields: ClassVar[tuple[str, ...]] = ("id",)
     search_help_text = _("Search by job ID.")
     change_list_template = "django_pgbroker/admin/list.html"
     change_form_template = "django_pgbroker/admin/detail.html"
@@ -120,7 +122,15 @@ class ReadOnlyAdmin(_ModelAdmin):
 
     def is_search_indexed(self, term: str) -> bool:
         """Return whether an index serves this search. If not, each page scans a limited number of rows."""
-        return True
+        return not self._is_text_search(term)
+
+    def find_exact_matches(self, queryset: Rows, term: str) -> Rows:
+        """Return the rows that an index finds for a text search. They lead the list, however old they are."""
+        return queryset.none()
+
+    def _is_text_search(self, term: str) -> bool:
+        term = term.strip()
+        return self.search_fields != ("id",) and not (term.startswith("#") and is_id(term[1:]))
 
     @override
     def has_module_permission(self, request: HttpRequest) -> bool:
@@ -160,14 +170,18 @@ class ReadOnlyAdmin(_ModelAdmin):
         return False
 
     def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
-        """Find rows by exact ID. Django's ``=id`` would compare text and scan the whole table."""
-        term = remove_result_key(search_term.strip().removeprefix("#"))
-        if not term:
+        """Find any part of a text in any case, or an exact ID. Django's ``=id`` would scan the whole table."""
+        if not (term := search_term.strip()):
             return queryset, False
-        if not is_id(term):
+        if self._is_text_search(term):
+            return queryset.filter(reduce(or_, (Q((f"{name}__icontains", term)) for name in self.search_fields))), False
+        if not is_id(number := remove_result_key(term.removeprefix("#"))):
             self.message_user(request, str(self.search_help_text), messages.WARNING)
             return queryset.none(), False
-        return queryset.filter(**{self.search_column: int(term)}), False
+        return self.find_by_id(queryset, int(number)), False
+
+    def find_by_id(self, queryset: Rows, number: int) -> Rows:
+        return queryset.filter(**{self.search_column: number})
 
     def get_heading(self, obj: Any) -> str:
         """Return the heading of the detail page."""

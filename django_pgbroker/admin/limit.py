@@ -14,7 +14,6 @@ from django_pgbroker.admin.actions.base import ActionAdmin, with_actions
 from django_pgbroker.admin.actions.buttons import add_button
 from django_pgbroker.admin.actions.selection import Selection
 from django_pgbroker.admin.audit_entry import audit_sections
-from django_pgbroker.admin.base import Rows
 from django_pgbroker.admin.display import NOTHING, breakable, relative_time
 from django_pgbroker.admin.pagination import UnpaginatedChangeList
 from django_pgbroker.domain.action_types import Action, Kind, Parameter
@@ -59,9 +58,6 @@ class LimitAdmin(ActionAdmin):
     search_help_text = gettext_lazy("Search by name.")
     note = gettext_lazy("Limits apply across all workers. For a limit with keys, the list shows the busiest key.")
     empty_note = gettext_lazy("There are no limits. Add one here, or declare it in @job or the PGBROKER setting.")
-
-    def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
-        return queryset.filter(name__icontains=search_term.strip()), False
 
     def get_target(self, row: Limit) -> str:
         return row.name

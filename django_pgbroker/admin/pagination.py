@@ -38,6 +38,9 @@ class KeysetAdmin(Protocol):
     def is_search_indexed(self, term: str) -> bool:
         """Return whether an index serves this search, so that it needs no window."""
 
+    def find_exact_matches(self, queryset: QuerySet[Any, Any], term: str) -> QuerySet[Any, Any]:
+        """Return the rows that an index finds for a search that otherwise needs a window."""
+
     def is_filter_indexed(self, active_filters: Mapping[str, str]) -> bool:
         """Return whether an index serves these filters, so that they need no window."""
 
@@ -109,7 +112,12 @@ class KeysetChangeList(ChangeList):
 
     def get_results(self, request: HttpRequest) -> None:
         """Read one page without counting the table."""
+        exact = self._read_exact_matches(request)
+        if exact:
+            self.queryset = self.queryset.exclude(pk__in=[row.pk for row in exact])
         rows = self.read_page()
+        if not (self.before or self.newer_query):
+            rows = exact + rows
         self.newest_query = self.get_query_string() if self.before or self.newer_query else None
         self.result_list = rows
         self.result_count = self.full_result_count = len(rows)
@@ -117,6 +125,16 @@ class KeysetChangeList(ChangeList):
         self.show_admin_actions = bool(rows)
         self.paginator = self.model_admin.get_paginator(request, cast("Any", rows), self.list_per_page)
         self.page_num = 1
+
+    def _read_exact_matches(self, request: HttpRequest) -> list[Any]:
+        if not self.query or self.keyset_admin.is_search_indexed(self.query):
+            return []
+        matches = self.keyset_admin.find_exact_matches(self.root_queryset, self.query.strip())
+        if matches.query.is_empty():
+            return []
+        for spec in self.filter_specs:
+            matches = spec.queryset(request, matches)  # type: ignore[assignment]
+        return list(matches.defer(*self.keyset_admin.list_defer).order_by("-pk"))
 
     def read_page(self) -> list[Any]:
         """Return the rows of this page, and set the links to the pages around it."""
@@ -169,13 +187,17 @@ class KeysetChangeList(ChangeList):
         if not self.is_windowed:
             return Window(None, has_more=False)
         order, outermost = ("-", Min(self._lead)) if direction == "lt" else ("", Max(self._lead))
-        columns = self.order if "tenant_id" in self.leading else self.keyset_admin.key
-        everything = self.root_queryset.select_related(None).order_by(*[order + name for name in columns])
+        everything = self.root_queryset.select_related(None).order_by(*[order + name for name in self._scan_order])
         scanned = everything.filter(from_position).values(self._lead)[: self.window_rows]
         edge = scanned.aggregate(edge=outermost)["edge"]
         past_edge = Q(**{f"{self._lead}__{direction}": edge})
         # Slice in index order. exists() would drop the order and scan the table.
         return Window(edge, has_more=edge is not None and bool(everything.filter(past_edge).values(self._lead)[:1]))
+
+    @property
+    def _scan_order(self) -> Sequence[str]:
+        """The columns of the index that a window scans ``root_queryset`` by."""
+        return self.order if "tenant_id" in self.leading else self.keyset_admin.key
 
     @property
     def _lead(self) -> str:

@@ -69,10 +69,6 @@ class TenantAdmin(RestrictedColumns, ActionAdmin):
         rows = super().get_queryset(request)
         return rows.filter(name__in=active_scope.get().names) if is_limited() else rows
 
-    def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
-        term = search_term.strip()
-        return queryset.filter(name__icontains=term) if term else queryset, False
-
     def get_target(self, row: Tenant) -> str:
         return f"tenant:{row.name}"
 

@@ -386,7 +386,7 @@ RESET_LIMIT = Action(
         choices=lambda limit: [LimitKind(limit.kind).label],
     ),),
     version=_LIMIT,
-    title=_("Reset %(target)s"), condition=lambda limit: limit.overridden_at is not None,
+    title=_("Reset %(target)s"), condition=lambda limit: limit.overridden_at is not None or limit.is_paused(),
     help="Return a limit to its declared values, or remove it if it isn't declared. Without --kind, all of its values "
     "are reset. A pause after a Retry-After ends.",
     examples="stripe\ntenant:acme --kind concurrency",

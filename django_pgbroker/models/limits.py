@@ -48,6 +48,10 @@ class Limit(models.Model):
     def __str__(self) -> str:
         return self.name
 
+    def is_paused(self) -> bool:
+        """Return whether a ``Retry-After`` has paused one of the limit's keys."""
+        return LimitKey.objects.using(self._state.db).filter(limit_id=self.pk, paused_until__gt=Clock()).exists()
+
     @property
     def value(self) -> LimitValue:
         """The value in effect."""

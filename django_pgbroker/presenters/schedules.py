@@ -1,5 +1,6 @@
 """The page of a schedule, and the preview of a definition that is not stored."""
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
@@ -11,12 +12,14 @@ from django.utils.translation import gettext as _
 from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.formatting import describe_seconds
 from django_pgbroker.domain.schedules.descriptions import POLICY_LABELS, describe_owner, describe_target
+from django_pgbroker.domain.schedules.occurrence_states import OccurrenceState
 from django_pgbroker.domain.schedules.recurrence import Occurrence
 from django_pgbroker.domain.schedules.spec import ScheduleSpec, read_schedule
 from django_pgbroker.domain.schedules.status import ScheduleStatus
 from django_pgbroker.domain.schedules.targets import GroupTemplate
 from django_pgbroker.domain.schedules.time_zones import UTC_NAME, find_zone
-from django_pgbroker.operations.schedules.history import MAX_HEATMAP_RUNS, RunOverview
+from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.operations.schedules.history import MAX_HEATMAP_RUNS, RecentRuns, RunOverview
 from django_pgbroker.operations.schedules.overview import ScheduleDetail, ScheduleOverview
 from django_pgbroker.operations.schedules.preview import SchedulePreview
 from django_pgbroker.presenters.text import format_count, pretty_json
@@ -43,7 +46,7 @@ from django_pgbroker.runtime.schedule_secrets import redact_definition
 
 def schedule_sections(detail: ScheduleDetail) -> list[Section]:
     overview, preview = detail.overview, detail.preview
-    sections = [*_notices(overview), Section(_("Schedule"), _fields(overview))]
+    sections = [*_notices(overview), Section(_("Schedule"), _fields(detail))]
     if overview.spec is None or preview is None:
         return [*sections, _invalid(overview.schedule), _history(detail, UTC_NAME)]
     cron, zone = overview.spec.recurrence.cron, overview.spec.recurrence.zone
@@ -104,8 +107,13 @@ def _notices(overview: ScheduleOverview) -> list[Section]:
     return notices
 
 
-def _fields(overview: ScheduleOverview) -> list[Field]:
-    row = overview.schedule
+def _fields(detail: ScheduleDetail) -> list[Field]:
+    overview, row = detail.overview, detail.overview.schedule
+
+    def linked(count: int, text: str = "", **filters: object) -> ListLink | str:
+        text = text or format_count(count)
+        return ListLink("schedulerun", {"schedule": row.pk, **filters}, text, text) if count else text
+
     owner = _("declared in %(owner)s") % {"owner": describe_owner(row.owner)} if row.owner else _("created manually")
     return [
         (_("State"), schedule_badge(overview.status.value)),
@@ -116,12 +124,25 @@ def _fields(overview: ScheduleOverview) -> list[Field]:
         (_("Tenant"), row.tenant.name),
         (_("Created by"), row.created_by),
         (_("Created"), row.created_at),
-        (_("Runs created"), row.made_count),
-        (_("Missed"), row.missed_count),
-        (_("Skipped"), row.skipped_count),
-        (_("Failures"), row.failed_count),
-        (_("Conflicts"), row.conflict_count),
+        (_("Runs created"), linked(row.made_count, state=OccurrenceState.MADE.value)),
+        (_("Missed"), linked(row.missed_count, problem="missed")),
+        (_("Skipped"), linked(row.skipped_count, state=OccurrenceState.SKIPPED.value)),
+        (_("Failures"), linked(len(detail.recent.failed), _describe_failures(detail.recent), problem="failed")),
+        *optional(
+            (_("Errors while enqueueing"), row.failed_count or None),
+            (_("Duplicate occurrences prevented"), row.conflict_count or None),
+        ),
     ]
+
+
+def _describe_failures(recent: RecentRuns) -> str:
+    """Return a text such as ``4 dead, 1 cancelled``."""
+    outcomes = Counter(each.outcome for each in recent.failed).most_common()
+    text = ", ".join(f"{format_count(count)} {state_label(outcome)}" for outcome, count in outcomes)
+    if recent.older is None:
+        return text
+    total = format_count(len(recent.runs))
+    return _("%(failures)s in the latest %(count)s occurrences") % {"failures": text or 0, "count": total}
 
 
 def _target(spec: ScheduleSpec) -> Section:

@@ -59,6 +59,10 @@ def with_tenant(name: str, tenant: str) -> str:
     return f"{name} ({label})" if (label := tenant_label(tenant)) else name
 
 
+def name_schedule(schedule: Any) -> str:
+    return with_tenant(schedule.name, schedule.tenant.name)
+
+
 def source_label(source: str) -> str:
     """Return the label for the source of an audit entry. An unknown source is shown as stored."""
     labels = {

@@ -39,6 +39,7 @@ FILTERS = {
     "schedulerun": [
         f"schedule={BUSY_SCHEDULE_ID}", "schedule=7", "schedule=99999999", *[f"state={n}" for n in range(3)],
         *[f"cause={n}" for n in range(4)], f"schedule={BUSY_SCHEDULE_ID}&state=1", "schedule=7&state=0&cause=0",
+        f"schedule={BUSY_SCHEDULE_ID}&problem=missed", "schedule=7&problem=failed",
     ],
     "rungroup": [
         *[f"state={n}" for n in range(3)], *[f"{switch}={n}" for switch in SWITCHES for n in (0, 1)],

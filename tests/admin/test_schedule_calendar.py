@@ -6,14 +6,13 @@ from datetime import UTC, datetime
 import pytest
 
 from django_pgbroker.admin.schedules.heatmap import draw_heatmap
-from django_pgbroker.operations.schedules.history import read_heatmap
-from tests import factories
+from django_pgbroker.operations.schedules.history import RecentRuns, build_heatmap
 
 pytestmark = pytest.mark.django_db
 
 
 def test_every_third_week_has_the_date_of_its_monday():
-    strip = read_heatmap(factories.ScheduleFactory().pk, "UTC", datetime(2026, 12, 2, tzinfo=UTC))
+    strip = build_heatmap(RecentRuns((), None), "UTC", datetime(2026, 12, 2, tzinfo=UTC))
 
     dates = re.findall(r'class="pgb-date"[^>]*>([^<]+)', draw_heatmap(strip))
 

@@ -1,18 +1,25 @@
 """The admin pages of schedules and occurrences: lists, details, actions and permissions."""
 
+import json
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
+from html import unescape
 from typing import Any
 
 import pytest
 from django.db import connection
 from django.test import Client
 from django.test.utils import CaptureQueriesContext
+from django.utils.html import strip_tags
 
+from django_pgbroker.admin.pagination import KeysetChangeList
+from django_pgbroker.domain.schedules.occurrence_states import Cause
+from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import AuditEntry, Job, Schedule, ScheduleRun
 from tests import factories
 from tests.admin.pages import detail_url, heading_of, list_url, notices_in, sections_of
 from tests.admin.schedules import CREATE, act, make, send, text_of
+from tests.management.commands import run
 from tests.messages import mentions, numbers_in
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("receipts"), pytest.mark.slow, pytest.mark.oldest]
@@ -181,15 +188,54 @@ def test_redundant_job_name_is_omitted(operator: Client):
     assert listed.count("shop.<wbr>send_<wbr>receipt") == 2
 
 
-def test_search_matches_a_name_prefix_or_an_id(operator: Client):
-    one, two = make("nightly report"), make("weekly nightly")
+def test_failures_and_last_run_say_what_happened(operator: Client):
+    schedule = make()
+    old = datetime(2020, 1, 1, tzinfo=UTC)
+    states = [JobState.DEAD] * 5 + [JobState.CANCELLED, JobState.COMPLETED]
+    runs = [
+        factories.ScheduleRunFactory(
+            schedule=schedule,
+            scheduled_for=old + timedelta(days=day),
+            job_id=factories.ArchivedJobFactory(state=state).pk,
+        )
+        for day, state in enumerate(states)
+    ]
+    factories.ScheduleRunFactory(job_id=runs[0].job_id)
+    act(operator, schedule, "run_now")
+    manual = ScheduleRun.objects.get(cause=Cause.MANUAL).scheduled_for
+    act(operator, schedule, "backfill", first="2026-01-01", last="2026-01-03")
 
-    def listed(query: str) -> list[Any]:
-        return [row.pk for row in operator.get(list_url("schedule"), {"q": query}).context["cl"].result_list]
+    facts = dict(sections_of(operator, detail_url("schedule", schedule.pk))[0].facts)
 
-    assert listed("night") == [one.pk]
-    assert listed(f"#{two.pk}") == [two.pk]
-    assert listed("\x00") == [two.pk, one.pk]
+    def listed(label: str) -> list[Any]:
+        return operator.get(unescape(facts[label].split('"')[1])).context["cl"].result_list
+
+    assert strip_tags(facts["Failures"]) == "5 dead, 1 cancelled"
+    assert listed("Failures") == runs[5::-1]
+    assert f"{manual:%Y-%m-%d %H:%M:%S}" in facts["Last run"]
+    assert len(listed("Runs created")) == len(runs) + 3
+    assert "5 dead, 1 cancelled" in run("pgbroker_schedules", "show", "receipts").out
+    shown = json.loads(run("pgbroker_schedules", "show", "receipts", "--json").out)
+    assert (shown["failed_runs"], shown["last_run_at"]) == (6, manual.isoformat())
+
+
+def test_a_filter_searches_the_occurrences_of_its_schedule_window_by_window(
+    operator: Client, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr(KeysetChangeList, "window_rows", 2)
+    schedule, start = make(), datetime(2026, 1, 1, tzinfo=UTC)
+    missed = {"missed": {"count": 1, "is_exact": True, "first": start.isoformat(), "last": start.isoformat()}}
+    runs = [
+        factories.ScheduleRunFactory(schedule=schedule, scheduled_for=start - timedelta(days=day), details=details)
+        for day, details in enumerate([missed, None, None, missed, missed])
+    ]
+    factories.ScheduleRunFactory.create_batch(3)
+    query, pages = f"?schedule={schedule.pk}&problem=missed", []
+    while query:
+        changelist = operator.get(list_url("schedulerun") + query).context["cl"]
+        pages.append(changelist.result_list)
+        query = changelist.older_query
+    assert pages == [[runs[0]], [runs[3]], [runs[4]]]
 
 
 def test_job_page_links_to_its_schedule(operator: Client):

@@ -182,4 +182,9 @@ def test_only_very_long_names_break_and_none_overflows(page: Page, name: str):
         for selector in ("html", ".results", "#pgb-queues .pgb-card"):
             if page.locator(selector).count() and (width := overflow_width(page, selector)):
                 faults.append((url, selector, width))
+    page.set_viewport_size(PHONE)
+    for url in ("limit/", "auditentry/"):
+        page.goto(url)
+        faults += [(url, word, text) for word, text in page.evaluate(BROKEN_WORDS) if len(word) < 20]
+        faults += [(url, "html", width) for width in [overflow_width(page, "html")] if width]
     assert not faults, "\n".join(map(str, faults))

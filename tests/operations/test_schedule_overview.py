@@ -16,7 +16,7 @@ from django_pgbroker import (
 from django_pgbroker.domain.schedules.status import ScheduleFilter, ScheduleStatus
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Schedule, ScheduleRun
-from django_pgbroker.operations.schedules.history import MAX_HEATMAP_RUNS, list_runs, read_heatmap
+from django_pgbroker.operations.schedules.history import MAX_HEATMAP_RUNS, build_heatmap, list_runs, read_recent_runs
 from django_pgbroker.operations.schedules.overview import (
     LATE_AFTER,
     ScheduleOverview,
@@ -248,7 +248,7 @@ def test_preview_of_invalid_definition_names_the_field(options):
 
 
 def strip_of(schedule, zone="UTC", days=91):
-    return read_heatmap(schedule, zone, NOON, days=days)
+    return build_heatmap(read_recent_runs(schedule), zone, NOON, days=days)
 
 
 def by_day(strip):

@@ -232,7 +232,7 @@ def test_manual_run_does_not_change_next_run_time(schedules):
     assert (run.job_id, run.get_cause_display(), run.get_state_display()) == (handle.id, "manual", "made")
     assert run.scheduled_for == NOON + timedelta(microseconds=1)
     assert get_schedule().next_run_at == NOON + HOUR
-    assert get_schedule().last_run_at is None
+    assert (get_schedule().last_run_at, get_schedule().last_lateness) == (run.scheduled_for, timedelta(0))
     assert JobPayload.objects.get().headers["pgbroker.schedule"]["cause"] == "manual"
     schedules.set_clock(NOON + HOUR)
     assert schedules.tick().made == 1

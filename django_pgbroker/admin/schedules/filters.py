@@ -15,6 +15,7 @@ from django_pgbroker.domain.schedules.occurrence_states import Cause, Occurrence
 from django_pgbroker.domain.schedules.status import ScheduleStatus
 from django_pgbroker.models import JobType, Schedule, Tenant
 from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.presenters.text import with_tenant
 
 #: The maximum number of choices. Other names still work in a link.
 _MAX_LIST_LENGTH = 300
@@ -82,8 +83,8 @@ class ScheduleFilter(IdFilter):
         if not is_id(selected):
             # Keep an invalid value as a choice, so that the query rejects it instead of ignoring it.
             return [(selected, selected)] if selected else []
-        name = Schedule.objects.filter(pk=int(selected)).values_list("name", flat=True).first()
-        return [(selected, name or f"#{selected}")]
+        names = Schedule.objects.filter(pk=int(selected)).values_list("name", "tenant__name").first()
+        return [(selected, with_tenant(*names) if names else f"#{selected}")]
 
 
 class OccurrenceStateFilter(IdFilter):
@@ -100,3 +101,27 @@ class CauseFilter(IdFilter):
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         return [(str(cause.value), state_label(cause.label)) for cause in Cause]
+
+
+class ProblemFilter(SimpleListFilter):
+    """Lists the occurrences behind a schedule's "Failures" and "Missed". It is offered only for one schedule."""
+
+    title = gettext_lazy("problem")
+    parameter_name = "problem"
+
+    def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
+        is_offered = is_id(request.GET.get(ScheduleFilter.parameter_name, ""))
+        return [(each, state_label(each)) for each in ("failed", "missed") if is_offered]
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
+        from django_pgbroker.operations.schedules.history import read_recent_runs
+
+        match self.value():
+            case None:
+                return queryset
+            case "missed":
+                return queryset.filter(details__has_key="missed")
+            case "failed":
+                recent = read_recent_runs(int(request.GET[ScheduleFilter.parameter_name]), queryset.db)
+                return queryset.filter(pk__in=[each.pk for each in recent.failed])
+        raise IncorrectLookupParameters(f"Unknown problem {self.value()!r}.")

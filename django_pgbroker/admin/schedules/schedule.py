@@ -1,5 +1,6 @@
 """The list and detail pages of schedules, with their status, timing and last run."""
 
+from dataclasses import replace
 from typing import Any, ClassVar
 
 from django.contrib import admin
@@ -14,7 +15,7 @@ from django_pgbroker.admin.actions.buttons import add_button
 from django_pgbroker.admin.actions.selection import Selection, select_named
 from django_pgbroker.admin.audit_entry import audit_sections
 from django_pgbroker.admin.base import RestrictedColumns, Rows
-from django_pgbroker.admin.display import NOTHING, badge, breakable, is_id, link, relative_time, under, wall_times
+from django_pgbroker.admin.display import NOTHING, badge, breakable, link, relative_time, under, wall_times
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.admin.schedules.filters import OwnerFilter, ScheduledTypeFilter, ScheduleStateFilter, TenantFilter
 from django_pgbroker.domain.action_types import Action
@@ -23,6 +24,7 @@ from django_pgbroker.domain.formatting import describe_seconds
 from django_pgbroker.domain.schedules.occurrence_states import Cause
 from django_pgbroker.domain.schedules.time_zones import find_zone
 from django_pgbroker.models import Schedule, ScheduleRun
+from django_pgbroker.presenters.text import name_schedule, tenant_label
 from django_pgbroker.presenters.values import Section, created_link, schedule_badge
 
 
@@ -47,7 +49,7 @@ class ScheduleAdmin(RestrictedColumns, ActionAdmin):
 
     kind = "schedule"
     search_fields: ClassVar[tuple[str, ...]] = ("name",)
-    search_help_text = gettext_lazy("Search by the start of a name, or by ID (#12).")
+    search_help_text = gettext_lazy("Search by part of a name, or by ID (#12).")
     changelist_class = ScheduleChangeList
     list_display = ("title", "state", "last", "next_due", "due")
     # The title column links only the name.
@@ -60,20 +62,12 @@ class ScheduleAdmin(RestrictedColumns, ActionAdmin):
     def get_queryset(self, request: HttpRequest) -> Rows:
         return super().get_queryset(request).prefetch_related("tenant")
 
-    def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
-        """Search by the start of a name, or by ``#ID``."""
-        term = search_term.strip().replace("\x00", "")
-        if term.startswith("#") and is_id(term[1:]):
-            return queryset.filter(pk=int(term[1:])), False
-        return (queryset.filter(name__startswith=term) if term else queryset), False
-
-    def is_search_indexed(self, term: str) -> bool:
-        """Only a search by ID uses an index."""
-        return term.strip().startswith("#")
-
     def select_rows(self, rows: list[Any], gone: int, back_url: str, slug: str) -> Selection:
         """List the selected schedules by name."""
-        return select_named(rows, gone, self.kind, back_url, slug)
+        return replace(select_named(rows, gone, self.kind, back_url, slug), rows=[*map(name_schedule, rows)])
+
+    def describe_row(self, row: Schedule) -> str:
+        return _("schedule %(name)s") % {"name": name_schedule(row)}
 
     def get_permission_scope(self, row: Any) -> dict[str, str]:
         return {"tenant": row.tenant.name}
@@ -82,7 +76,7 @@ class ScheduleAdmin(RestrictedColumns, ActionAdmin):
         return _("this schedule")
 
     def get_heading(self, obj: Schedule) -> str:
-        return _("Schedule %(name)s") % {"name": obj.name}
+        return _("Schedule %(name)s") % {"name": name_schedule(obj)}
 
     @admin.display(description=gettext_lazy("name"))
     def title(self, schedule: Any) -> SafeString:
@@ -93,6 +87,7 @@ class ScheduleAdmin(RestrictedColumns, ActionAdmin):
             "{}{}",
             link(self.admin_site, Schedule, schedule.pk, breakable(schedule.name)),
             under(
+                tenant_label(schedule.tenant.name),
                 target != schedule.name and (breakable(target) if schedule.job_type else target),
                 schedule.owner and describe_owner(schedule.owner),
             ),

@@ -37,7 +37,7 @@ from django_pgbroker.operations.schedules.changes import holding_definition
 from django_pgbroker.operations.schedules.manual_runs import Backfill, backfill_schedule
 from django_pgbroker.operations.schedules.preview import preview_spec
 from django_pgbroker.presenters.schedules import preview_sections
-from django_pgbroker.presenters.text import format_count, with_tenant
+from django_pgbroker.presenters.text import format_count, name_schedule, with_tenant
 
 #: The POST parameter of the preview button.
 PREVIEW = "preview"
@@ -110,7 +110,7 @@ def _edit(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpRespon
     if row.owner is not None:
         message = _(
             "Schedule %(name)s is declared in %(owner)s. You can disable it here, but you must edit it in the code."
-        ) % {"name": _name(row), "owner": describe_owner(row.owner)}
+        ) % {"name": name_schedule(row), "owner": describe_owner(row.owner)}
         model_admin.message_user(request, message, messages.ERROR)
         return HttpResponseRedirect(model_admin.page_url(pk))
     stored_hash = hash_stored_value(row.definition)
@@ -134,7 +134,7 @@ def _edit(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpRespon
             show_result(model_admin, request, EDIT_SCHEDULE, model_admin.describe_row(row), changed)
             return HttpResponseRedirect(model_admin.page_url(pk))
     context = {"form": form, "back_url": model_admin.page_url(pk), "submit": _("Save")}
-    title = _("Edit schedule %(name)s") % {"name": _name(row)}
+    title = _("Edit schedule %(name)s") % {"name": name_schedule(row)}
     return _render_form(model_admin, request, title, {**context, "hidden": [(STORED, stored_hash)]})
 
 
@@ -200,16 +200,12 @@ def _backfill(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpRe
                 )
                 model_admin.message_user(request, message, messages.WARNING)
             context |= {"words": _describe_backfill(found), "count": len(found.created), "hidden": [(STORED, shown)]}
-    title = _("Backfill schedule %(name)s") % {"name": _name(row)}
+    title = _("Backfill schedule %(name)s") % {"name": name_schedule(row)}
     return render_page(model_admin, request, title, context, BACKFILL_TEMPLATE)
 
 
 def _audited(request: HttpRequest, form: ReasonForm) -> dict[str, Any]:
     return {"actor": request.user, "reason": form.cleaned_data["reason"] or None, "source": "ui"}
-
-
-def _name(row: Any) -> str:
-    return with_tenant(row.name, row.tenant.name)
 
 
 def _report_gone(model_admin: ActionAdmin, request: HttpRequest) -> HttpResponse:
@@ -222,7 +218,7 @@ def _report_newer_edit(model_admin: ActionAdmin, request: HttpRequest, row: Any)
         "Nothing was changed, because schedule %(name)s was edited after you opened the form. Check it, and then edit "
         "it again."
     )
-    model_admin.message_user(request, message % {"name": _name(row)}, messages.ERROR)
+    model_admin.message_user(request, message % {"name": name_schedule(row)}, messages.ERROR)
     return HttpResponseRedirect(model_admin.page_url(row.pk))
 
 
@@ -233,11 +229,11 @@ def _report_backfill(model_admin: ActionAdmin, request: HttpRequest, row: Any, f
             "%(count)s occurrence of schedule %(name)s was created.",
             "%(count)s occurrences of schedule %(name)s were created.",
             len(found.created),
-        ) % {"count": format_count(len(found.created)), "name": _name(row)}
+        ) % {"count": format_count(len(found.created)), "name": name_schedule(row)}
         model_admin.message_user(request, message, messages.SUCCESS)
     else:
         message = _("Schedule %(name)s has no occurrences to create in this range. Nothing was changed.") % {
-            "name": _name(row)
+            "name": name_schedule(row)
         }
         model_admin.message_user(request, message, messages.WARNING)
     return HttpResponseRedirect(model_admin.page_url(row.pk))

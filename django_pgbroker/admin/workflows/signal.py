@@ -4,6 +4,7 @@ from typing import Any, ClassVar
 
 from django.contrib import admin
 from django.http import HttpRequest, HttpResponse
+from django.utils.html import format_html
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
@@ -13,13 +14,13 @@ from django_pgbroker.admin.actions.buttons import add_button
 from django_pgbroker.admin.actions.selection import Selection
 from django_pgbroker.admin.audit_entry import audit_sections
 from django_pgbroker.admin.base import Rows
-from django_pgbroker.admin.display import NOTHING, relative_time
+from django_pgbroker.admin.display import NOTHING, relative_time, under
 from django_pgbroker.admin.pagination import AFTER, BEFORE
 from django_pgbroker.admin.workflows.signal_links import send_url
 from django_pgbroker.domain import actions
 from django_pgbroker.models import Signal, Tenant
 from django_pgbroker.operations.queries.lookups import read_clock
-from django_pgbroker.presenters.text import pretty_json
+from django_pgbroker.presenters.text import pretty_json, tenant_label, with_tenant
 from django_pgbroker.presenters.values import Section
 from django_pgbroker.tenancy import current_tenant
 
@@ -28,8 +29,8 @@ class SignalAdmin(ActionAdmin):
     """Sent signals, newest first."""
 
     search_fields: ClassVar[tuple[str, ...]] = ("name",)
-    search_help_text = gettext_lazy("Search by exact signal name.")
-    list_display = ("name", "sent", "sender")
+    search_help_text = gettext_lazy("Search by part of a name.")
+    list_display = ("title", "sent", "sender")
     list_defer = ("payload",)
     note = gettext_lazy(
         "Signals that jobs are waiting for, and signals that were sent. Jobs do not wait for a signal "
@@ -40,12 +41,9 @@ class SignalAdmin(ActionAdmin):
     def get_queryset(self, request: HttpRequest) -> Rows:
         return super().get_queryset(request).select_related("tenant")
 
-    def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
-        """Search by exact name."""
-        term = search_term.strip()
-        # The index on names starts with the tenant.
-        named = queryset.filter(name=term, tenant_id__in=Tenant.objects.values("pk")) if term else queryset
-        return named, False
+    def find_exact_matches(self, queryset: Rows, term: str) -> Rows:
+        """The index on names starts with the tenant."""
+        return queryset.filter(name=term, tenant_id__in=Tenant.objects.values("pk"))
 
     def changelist_view(self, request: HttpRequest, extra_context: dict[str, Any] | None = None) -> HttpResponse:
         """Show the awaited signals above the first page."""
@@ -72,10 +70,15 @@ class SignalAdmin(ActionAdmin):
             }
             for each in found.signals
         ]
-        return {"rows": rows, "has_more": found.has_more}
+        has_tenants = any(tenant_label(each.tenant) for each in found.signals)
+        return {"rows": rows, "has_tenants": has_tenants, "has_more": found.has_more}
 
     def get_heading(self, obj: Signal) -> str:
-        return _("Signal %(name)s") % {"name": obj.name}
+        return _("Signal %(name)s") % {"name": with_tenant(obj.name, obj.tenant.name)}
+
+    @admin.display(description=gettext_lazy("name"))
+    def title(self, signal: Signal) -> SafeString:
+        return format_html("{}{}", signal.name, under(tenant_label(signal.tenant.name)))
 
     @admin.display(description=gettext_lazy("sent"))
     def sent(self, signal: Any) -> SafeString | str:
@@ -91,7 +94,7 @@ class SignalAdmin(ActionAdmin):
             (_("Sent by"), obj.sent_by),
             (_("Tenant"), obj.tenant.name),
         ]
-        history = audit_sections(request, signal=obj.name)
+        history = audit_sections(request, signal=obj.name, tenant_id=obj.tenant_id)
         return [Section(_("Signal"), facts), Section(_("Payload"), text=pretty_json(obj.payload)), *history]
 
     def send_view(self, request: HttpRequest) -> HttpResponse:

@@ -128,6 +128,7 @@ def encode_schedule_detail(detail: ScheduleDetail, history: Sequence[Any]) -> di
         **encode_schedule(detail.overview),
         "preview": encode_preview(detail.preview) if detail.preview else None,
         "occurrences": [encode_run(each) for each in detail.runs],
+        "failed_runs": len(detail.recent.failed),
         "days": [
             {"day": day.day, "made": day.made, "failed": day.failed, "missed": day.missed, "skipped": day.skipped}
             for day in days

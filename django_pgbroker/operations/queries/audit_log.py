@@ -29,6 +29,7 @@ class AuditQuery:
         run_group: An ID. Matches actions on the group or on all of its members.
         job_id, worker_id, schedule: The ID of the action's target.
         job_type, breaker, limit, signal: The name of the action's target.
+        tenant_id: The target's tenant. Signals of several tenants can have the same name.
     """
 
     actor: str | None = None
@@ -46,6 +47,7 @@ class AuditQuery:
     signal: str | None = None
     schedule: int | None = None
     limit: str | None = None
+    tenant_id: int | None = None
 
     def __post_init__(self) -> None:
         """Raise ``InvalidOption`` for a value that no entry can have."""
@@ -88,6 +90,7 @@ class AuditQuery:
             "actor": self.actor,
             "action": self.action,
             "source": self.source,
+            "tenant_id": self.tenant_id,
             "occurred_at__gte": self.since,
             "occurred_at__lt": self.until,
         }

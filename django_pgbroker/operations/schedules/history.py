@@ -22,7 +22,7 @@ from django_pgbroker.operations.pages import Page
 from django_pgbroker.store.schedules.occurrences import find_last_runs
 from django_pgbroker.store.workflows import queries
 
-#: The maximum number of occurrences that a heatmap counts.
+#: The maximum number of occurrences that a heatmap and the number of failures cover.
 MAX_HEATMAP_RUNS = 5_000
 
 #: Thirteen weeks.
@@ -124,6 +124,18 @@ class Heatmap:
     is_truncated: bool
 
 
+@dataclass(frozen=True)
+class RecentRuns:
+    """A schedule's latest occurrences, newest first. ``older`` is the time of the next one, if there are too many."""
+
+    runs: tuple[RunOverview, ...]
+    older: datetime | None
+
+    @property
+    def failed(self) -> list[RunOverview]:
+        return [each for each in self.runs if each.has_failed]
+
+
 def list_runs(schedule_id: int, *, before: int | None = None, limit: int = 20, using: str | None = None) -> Page:
     """Return one page of ``RunOverview`` objects, latest first. ``before`` is the last ID of the previous page."""
     database = using or current_database()
@@ -157,29 +169,27 @@ def describe_runs(runs: Iterable[Any], using: str | None = None) -> list[RunOver
     return [RunOverview(row, jobs.get(row.job_id), groups.get(row.run_group_id)) for row in rows]
 
 
-def read_heatmap(
-    schedule_id: int, zone: str, now: datetime, *, days: int = HEATMAP_DAYS, using: str | None = None
-) -> Heatmap:
+def read_recent_runs(schedule_id: int, using: str | None = None) -> RecentRuns:
+    database = using or current_database()
+    runs = ScheduleRun.objects.using(database).filter(schedule_id=schedule_id)
+    rows = list(runs.order_by("-scheduled_for")[: MAX_HEATMAP_RUNS + 1])
+    older = rows.pop().scheduled_for if len(rows) > MAX_HEATMAP_RUNS else None
+    return RecentRuns(tuple(describe_runs(rows, database)), older)
+
+
+def build_heatmap(recent: RecentRuns, zone: str, now: datetime, *, days: int = HEATMAP_DAYS) -> Heatmap:
     """Return the outcomes for the last ``days`` days, including today.
 
     ``zone`` is the IANA name of the schedule's time zone, and ``now`` is the database's time.
     """
-    database = using or current_database()
     tz = find_zone(zone)
     today = now.astimezone(tz).date()
     first = today - timedelta(days=days - 1)
-    # Read an extra day to allow for any UTC offset. The excess is dropped below.
-    since = now - timedelta(days=days + 1)
-    rows = list(
-        ScheduleRun.objects.using(database)
-        .filter(schedule_id=schedule_id, scheduled_for__gte=since)
-        .order_by("-scheduled_for")[: MAX_HEATMAP_RUNS + 1]
-    )
-    is_truncated = len(rows) > MAX_HEATMAP_RUNS
+    is_truncated = recent.older is not None and recent.older.astimezone(tz).date() >= first
     if is_truncated:
-        earliest = rows[MAX_HEATMAP_RUNS - 1].scheduled_for.astimezone(tz).date()
-        first = min(max(first, earliest + timedelta(days=1)), today)
-    return Heatmap(_fill(first, today, _count(describe_runs(rows[:MAX_HEATMAP_RUNS], database), tz)), is_truncated)
+        earliest = recent.runs[-1].run.scheduled_for.astimezone(tz).date()
+        first = min(earliest + timedelta(days=1), today)
+    return Heatmap(_fill(first, today, _count(recent.runs, tz)), is_truncated)
 
 
 def _count(runs: Iterable[RunOverview], tz: ZoneInfo) -> Mapping[date, Counter[str]]:

@@ -89,7 +89,7 @@ def run_schedule_now(
         # A whole second could be the time of a regular occurrence, which this run must not displace.
         now = locked.now if locked.now.microsecond else locked.now + _MICROSECOND
         handle = _create(run.gateway, due, spec, PlannedOccurrence(now, cause=Cause.MANUAL))
-        count_extra_occurrences(run.gateway, locked.id, 1)
+        count_extra_occurrences(run.gateway, locked.id, [now])
         created = {"job" if isinstance(handle, JobHandle) else "run_group": handle.id}
         audit_change(run, locked, {}, {**created, "scheduled_for": now.isoformat()})
     return handle
@@ -148,7 +148,7 @@ def backfill_schedule(
         _refuse_too_many_jobs(spec, missing)
         if missing and not dry_run:
             _create_all(run.gateway, _as_due(locked), spec, missing)
-            count_extra_occurrences(run.gateway, locked.id, len(missing))
+            count_extra_occurrences(run.gateway, locked.id, missing)
             after = {"first": missing[0].isoformat(), "last": missing[-1].isoformat(), "made": len(missing)}
             audit_change(run, locked, {}, after, len(missing))
     return Backfill(times, missing, len(times) - len(missing))

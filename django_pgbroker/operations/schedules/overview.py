@@ -24,11 +24,13 @@ from django_pgbroker.operations.pages import Page
 from django_pgbroker.operations.queries.lookups import find_tenant
 from django_pgbroker.operations.schedules.history import (
     Heatmap,
+    RecentRuns,
     RunOverview,
+    build_heatmap,
     describe_runs,
     list_runs,
-    read_heatmap,
     read_last_outcomes,
+    read_recent_runs,
 )
 from django_pgbroker.operations.schedules.lookup import resolve_schedule
 from django_pgbroker.operations.schedules.preview import SchedulePreview, preview_spec
@@ -113,6 +115,7 @@ class ScheduleDetail:
         runs: The latest occurrences, newest first.
         past_runs: The occurrences at the preview's past times, by time.
         heatmap: The outcomes of the last weeks, or ``None`` without a preview.
+        recent: The occurrences that failures are counted in.
     """
 
     overview: ScheduleOverview
@@ -120,6 +123,7 @@ class ScheduleDetail:
     runs: tuple[RunOverview, ...]
     past_runs: Mapping[datetime, RunOverview]
     heatmap: Heatmap | None
+    recent: RecentRuns
 
 
 def list_schedules(
@@ -156,19 +160,20 @@ def read_schedule_detail(schedule: Any, using: str | None = None) -> ScheduleDet
     database = using or current_database()
     runs = tuple(list_runs(schedule.pk, using=database).rows)
     overview = ScheduleOverview(schedule, runs[0] if runs else None)
+    recent = read_recent_runs(schedule.pk, database)
     if overview.spec is None:
-        return ScheduleDetail(overview, None, runs, {}, None)
+        return ScheduleDetail(overview, None, runs, {}, None, recent)
     preview = preview_spec(overview.spec, schedule.read_at)
     times = [each.instant for each in preview.past]
     past = ScheduleRun.objects.using(database).filter(schedule_id=schedule.pk, scheduled_for__in=times)
     past_runs = {each.run.scheduled_for: each for each in describe_runs(past, database)}
-    heatmap = read_heatmap(schedule.pk, overview.spec.recurrence.zone, schedule.read_at, using=database)
+    heatmap = build_heatmap(recent, overview.spec.recurrence.zone, schedule.read_at)
     # Before the schedule existed, only backfilled occurrences are real.
     real = [each for each in preview.past if each.instant >= schedule.created_at or each.instant in past_runs]
     created_on = min(schedule.created_at, schedule.read_at).astimezone(find_zone(overview.spec.recurrence.zone)).date()
     days = dropwhile(lambda day: day.day < created_on and day.worst == "none", heatmap.days)
     preview, heatmap = replace(preview, past=real), replace(heatmap, days=tuple(days))
-    return ScheduleDetail(overview, preview, runs, past_runs, heatmap)
+    return ScheduleDetail(overview, preview, runs, past_runs, heatmap, recent)
 
 
 def with_overview_fields(schedules: QuerySet[Any, Any]) -> QuerySet[Any, Any]:

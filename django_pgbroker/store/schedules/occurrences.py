@@ -146,9 +146,9 @@ def advance_schedules(gateway: CallerGateway, advances: Collection[Advance]) -> 
     )
 
 
-def count_extra_occurrences(gateway: CallerGateway, schedule_id: int, made: int) -> None:
+def count_extra_occurrences(gateway: CallerGateway, schedule_id: int, times: Sequence[datetime]) -> None:
     """Count occurrences that were created manually or by a backfill."""
-    gateway.execute("count_extra_occurrences", {"id": schedule_id, "made": made})
+    gateway.execute("count_extra_occurrences", {"id": schedule_id, "made": len(times), "latest": max(times)})
 
 
 def fail_schedules(gateway: CallerGateway, reasons: Sequence[tuple[int, str]]) -> dict[int, int]:

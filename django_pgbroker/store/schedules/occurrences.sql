@@ -285,11 +285,16 @@ where schedule.id = item.id;
 
 -- name: count_extra_occurrences
 -- purpose: count occurrences that were created manually or by a backfill
--- params:  id bigint, made int
+-- params:  id bigint, made int, latest timestamptz (the time of the latest of them)
 -- locks:   the schedule, which the caller has locked
 -- index:   schedule_pkey
 update pgbroker.schedule
-set made_count = made_count + %(made)s::int
+set made_count = made_count + %(made)s::int,
+    last_run_at = greatest(last_run_at, %(latest)s::timestamptz),
+    last_lateness = case
+        when last_run_at > %(latest)s::timestamptz then last_lateness
+        else greatest(pgbroker.clock() - %(latest)s::timestamptz, interval '0')
+    end
 where id = %(id)s::bigint;
 
 
