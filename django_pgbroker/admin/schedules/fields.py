@@ -227,7 +227,7 @@ class ScheduleFields(ArgumentsForm):
 
     name = forms.CharField(max_length=200, label=_("Name"), help_text=_("Must be unique within the tenant."))
     tenant = forms.ChoiceField(label=_("Tenant"))
-    job = forms.ChoiceField(required=False, label=_("Job type"))
+    job = forms.ChoiceField(label=_("Job type"))
     queue = forms.ChoiceField(required=False, label=_("Queue"))
     priority = forms.CharField(
         required=False, max_length=60, label=_("Priority"), help_text=_("From -100 to 100, or a named level.")

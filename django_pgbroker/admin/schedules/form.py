@@ -147,8 +147,9 @@ class ScheduleForm(ScheduleFields):
         for name in _REPEAT_FIELDS.difference(REPEAT_FIELDS.get(given.get("repeat", ""), ())):
             self.errors.pop(name, None)
             given.pop(name, None)
-        if not given.get("job") and given.get("run_group") == "":
-            given["run_group"] = self._omitted_group
+        if self.has_error("job", "required"):  # A run group can take its place.
+            del self.errors["job"]
+            given["run_group"] = given.get("run_group") or self._omitted_group
         self._read_field("run_group", _read_json)
         has_zone = given.get("tz") in list_zones()
         if has_zone:
