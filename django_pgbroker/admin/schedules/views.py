@@ -106,7 +106,7 @@ def _create(model_admin: ActionAdmin, request: HttpRequest) -> HttpResponse:
 
 def _edit(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpResponse:
     if (row := model_admin.find_permitted(request, EDIT_SCHEDULE, pk)) is None:
-        return _report_gone(model_admin, request)
+        return model_admin.report_missing(request, pk)
     if row.owner is not None:
         message = _(
             "Schedule %(name)s is declared in %(owner)s. You can disable it here, but you must edit it in the code."
@@ -127,7 +127,7 @@ def _edit(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpRespon
         except NotPermitted as error:
             raise PermissionDenied(str(error)) from error
         except ScheduleNotFound:
-            return _report_gone(model_admin, request)
+            return model_admin.report_missing(request, pk)
         except PgbrokerError as error:
             form.add_operation_error(error)
         else:
@@ -169,7 +169,7 @@ def _render_form(model_admin: ActionAdmin, request: HttpRequest, title: str, con
 
 def _backfill(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpResponse:
     if (row := model_admin.find_permitted(request, BACKFILL_SCHEDULE, pk)) is None:
-        return _report_gone(model_admin, request)
+        return model_admin.report_missing(request, pk)
     is_submitted = CONFIRMED in request.POST or PREVIEW in request.POST
     form = BackfillForm(request.POST if is_submitted else None, action=BACKFILL_SCHEDULE)
     context: dict[str, Any] = {"form": form, "back_url": model_admin.page_url(pk), "preview": PREVIEW}
@@ -187,7 +187,7 @@ def _backfill(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpRe
         except NotPermitted as error:
             raise PermissionDenied(str(error)) from error
         except ScheduleNotFound:
-            return _report_gone(model_admin, request)
+            return model_admin.report_missing(request, pk)
         except PgbrokerError as error:
             form.add_error(None, str(error))
         else:
@@ -206,11 +206,6 @@ def _backfill(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpRe
 
 def _audited(request: HttpRequest, form: ReasonForm) -> dict[str, Any]:
     return {"actor": request.user, "reason": form.cleaned_data["reason"] or None, "source": "ui"}
-
-
-def _report_gone(model_admin: ActionAdmin, request: HttpRequest) -> HttpResponse:
-    model_admin.message_user(request, _("Nothing was changed, because the schedule no longer exists."), messages.ERROR)
-    return HttpResponseRedirect(model_admin.list_url())
 
 
 def _report_newer_edit(model_admin: ActionAdmin, request: HttpRequest, row: Any) -> HttpResponse:
