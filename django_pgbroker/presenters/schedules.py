@@ -18,7 +18,6 @@ from django_pgbroker.domain.schedules.spec import ScheduleSpec, read_schedule
 from django_pgbroker.domain.schedules.status import ScheduleStatus
 from django_pgbroker.domain.schedules.targets import GroupTemplate
 from django_pgbroker.domain.schedules.time_zones import UTC_NAME, find_zone
-from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.schedules.history import MAX_HEATMAP_RUNS, RecentRuns, RunOverview
 from django_pgbroker.operations.schedules.overview import ScheduleDetail, ScheduleOverview
 from django_pgbroker.operations.schedules.preview import SchedulePreview
@@ -26,6 +25,7 @@ from django_pgbroker.presenters.text import format_count, pretty_json
 from django_pgbroker.presenters.values import (
     ExactTime,
     Field,
+    Joined,
     Label,
     ListLink,
     LocalTime,
@@ -35,6 +35,7 @@ from django_pgbroker.presenters.values import (
     created_link,
     creation_delay,
     describe_missed_occurrences,
+    joined,
     name,
     operator_decision,
     optional,
@@ -110,8 +111,8 @@ def _notices(overview: ScheduleOverview) -> list[Section]:
 def _fields(detail: ScheduleDetail) -> list[Field]:
     overview, row = detail.overview, detail.overview.schedule
 
-    def linked(count: int, text: str = "", **filters: object) -> ListLink | str:
-        text = text or format_count(count)
+    def linked(count: int, **filters: object) -> ListLink | str:
+        text = format_count(count)
         return ListLink("schedulerun", {"schedule": row.pk, **filters}, text, text) if count else text
 
     owner = _("declared in %(owner)s") % {"owner": describe_owner(row.owner)} if row.owner else _("created manually")
@@ -127,7 +128,7 @@ def _fields(detail: ScheduleDetail) -> list[Field]:
         (_("Runs created"), linked(row.made_count, state=OccurrenceState.MADE.value)),
         (_("Missed"), linked(row.missed_count, problem="missed")),
         (_("Skipped"), linked(row.skipped_count, state=OccurrenceState.SKIPPED.value)),
-        (_("Failures"), linked(len(detail.recent.failed), _describe_failures(detail.recent), problem="failed")),
+        (_("Failures"), _describe_failures(linked(len(detail.recent.failed), problem="failed"), detail.recent)),
         *optional(
             (_("Errors while enqueueing"), row.failed_count or None),
             (_("Duplicate occurrences prevented"), row.conflict_count or None),
@@ -135,14 +136,12 @@ def _fields(detail: ScheduleDetail) -> list[Field]:
     ]
 
 
-def _describe_failures(recent: RecentRuns) -> str:
-    """Return a text such as ``4 dead, 1 cancelled``."""
+def _describe_failures(count: ListLink | str, recent: RecentRuns) -> Joined | None:
+    """Return a value such as ``5 dead or cancelled``."""
     outcomes = Counter(each.outcome for each in recent.failed).most_common()
-    text = ", ".join(f"{format_count(count)} {state_label(outcome)}" for outcome, count in outcomes)
-    if recent.older is None:
-        return text
-    total = format_count(len(recent.runs))
-    return _("%(failures)s in the latest %(count)s occurrences") % {"failures": text or 0, "count": total}
+    extent = _("in the latest %(count)s occurrences") % {"count": format_count(len(recent.runs))}
+    labels = joined(f" {_('or')} ", (Label(outcome) for outcome, _count in outcomes))
+    return joined(" ", [count, labels, recent.older and extent])
 
 
 def _target(spec: ScheduleSpec) -> Section:

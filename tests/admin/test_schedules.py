@@ -210,11 +210,11 @@ def test_failures_and_last_run_say_what_happened(operator: Client):
     def listed(label: str) -> list[Any]:
         return operator.get(unescape(facts[label].split('"')[1])).context["cl"].result_list
 
-    assert strip_tags(facts["Failures"]) == "5 dead, 1 cancelled"
+    assert strip_tags(facts["Failures"]) == "6 dead or cancelled"
     assert listed("Failures") == runs[5::-1]
     assert f"{manual:%Y-%m-%d %H:%M:%S}" in facts["Last run"]
     assert len(listed("Runs created")) == len(runs) + 3
-    assert "5 dead, 1 cancelled" in run("pgbroker_schedules", "show", "receipts").out
+    assert "6 dead or cancelled" in run("pgbroker_schedules", "show", "receipts").out
     shown = json.loads(run("pgbroker_schedules", "show", "receipts", "--json").out)
     assert (shown["failed_runs"], shown["last_run_at"]) == (6, manual.isoformat())
 

@@ -76,7 +76,7 @@ class OccurrenceChangeList(KeysetChangeList):
     def _key_of(self, row: Any) -> Key:
         return (getattr(row, self._lead),)
 
-    def position_query(self, name: str, key: Key, resume: str = "") -> str:
+    def position_query(self, name: str, key: tuple[int | datetime, ...], resume: str = "") -> str:
         position = (key[0] - _EPOCH) // _TICK if isinstance(key[0], datetime) else key[0]
         return super().position_query(name, (position,), resume)
 

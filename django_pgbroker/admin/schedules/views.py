@@ -178,12 +178,12 @@ def _backfill(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpRe
         backfill = partial(backfill_schedule, pk, form.cleaned_data["first"], **audited)
         try:
             with holding_definition(BACKFILL_SCHEDULE, pk, **audited) as definition:
-                found = backfill(form.cleaned_data["last"], dry_run=True)
+                found = backfill(last=form.cleaned_data["last"], dry_run=True)
                 shown = hash_stored_value({"definition": definition, "times": [*map(str, found.created)]})
                 is_confirmed = CONFIRMED in request.POST and request.POST.get(STORED, shown) == shown
                 if is_confirmed and found.created:
                     # An occurrence that has become due since the dry run must stay out.
-                    found = backfill(found.created[-1] + timedelta.resolution)
+                    found = backfill(last=found.created[-1] + timedelta.resolution)
         except NotPermitted as error:
             raise PermissionDenied(str(error)) from error
         except ScheduleNotFound:
