@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, ClassVar
 
 from django.contrib import admin
-from django.db.models import Prefetch, Q, QuerySet
+from django.db.models import Q, QuerySet
 from django.http import HttpRequest
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
@@ -96,11 +96,7 @@ class ScheduleRunAdmin(RestrictedColumns, ReadOnlyAdmin):
     empty_note = gettext_lazy("There are no occurrences.")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
-        return (
-            super()
-            .get_queryset(request)
-            .prefetch_related(Prefetch("schedule", Schedule.objects.select_related("tenant")))
-        )
+        return super().get_queryset(request).prefetch_related("schedule__tenant")
 
     def is_filter_indexed(self, filters: Any) -> bool:
         """Only the filter by schedule has an index."""
