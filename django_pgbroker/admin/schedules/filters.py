@@ -15,7 +15,7 @@ from django_pgbroker.domain.schedules.occurrence_states import Cause, Occurrence
 from django_pgbroker.domain.schedules.status import ScheduleStatus
 from django_pgbroker.models import JobType, Schedule, Tenant
 from django_pgbroker.models.state_labels import state_label
-from django_pgbroker.presenters.text import with_tenant
+from django_pgbroker.presenters.text import name_schedule
 
 #: The maximum number of choices. Other names still work in a link.
 _MAX_LIST_LENGTH = 300
@@ -83,8 +83,8 @@ class ScheduleFilter(IdFilter):
         if not is_id(selected):
             # Keep an invalid value as a choice, so that the query rejects it instead of ignoring it.
             return [(selected, selected)] if selected else []
-        names = Schedule.objects.filter(pk=int(selected)).values_list("name", "tenant__name").first()
-        return [(selected, with_tenant(*names) if names else f"#{selected}")]
+        schedule = Schedule.objects.filter(pk=int(selected)).only("name", "tenant").first()
+        return [(selected, name_schedule(schedule) if schedule else f"#{selected}")]
 
 
 class OccurrenceStateFilter(IdFilter):
