@@ -3,7 +3,7 @@
 import random
 from collections.abc import Callable, Collection, Sequence
 
-from django_pgbroker.domain.directives import Cancel, Directive, Discard, Retry, Snooze, as_delay_seconds
+from django_pgbroker.domain.directives import Cancel, Directive, Discard, Retry, RetryOfCause, Snooze, as_delay_seconds
 from django_pgbroker.domain.errors import PgbrokerError, ResultNotStored
 from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.failures.classification import ErrorRules, explain_no_retry, name_class
@@ -106,7 +106,10 @@ def decide_after_error(
         case Cancel():
             cancelled = base._replace(outcome=Outcome.CANCELLED, next_state=JobState.CANCELLED, reason=reason or None)
             return cancelled._replace(cause=OutcomeCause.CANCELLED_BY_HANDLER)
-    failed = base._replace(error=record_error(error, raised))
+    recorded = (
+        record_error(_error_for_policy(error)) if isinstance(error, RetryOfCause) else record_error(error, raised)
+    )
+    failed = base._replace(error=recorded)
     if isinstance(error, Discard):
         return failed._replace(reason=reason or "discarded by the handler")
     if isinstance(error, ResultNotStored):

@@ -51,6 +51,10 @@ class Retry(Directive):
         self.after = after
 
 
+class RetryOfCause(Retry):
+    """A retry that is recorded as its ``__cause__``, because the last attempt raises that error itself."""
+
+
 class Snooze(Directive):
     """Run the job again later without counting an attempt, up to `max_snoozes` times.
 

@@ -13,7 +13,7 @@ from django_pgbroker.contrib.celery.connections import Use
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import task_tag
 from django_pgbroker.contrib.celery.publishing import publish
-from django_pgbroker.domain.directives import Retry
+from django_pgbroker.domain.directives import Retry, RetryOfCause
 from django_pgbroker.domain.failures.tracebacks import quote_error
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.models import Execution, JobStep
@@ -80,6 +80,7 @@ def make_cursor(claim: ClaimedJob, arguments: Mapping[str, str], retry: TaskMess
 
 def make_directive(retry: TaskMessage, cause: BaseException | None) -> Retry:
     now = datetime.now(UTC)
-    directive = Retry(max(((retry.eta or now) - now).total_seconds(), 0), "" if cause is None else quote_error(cause))
+    delay = max(((retry.eta or now) - now).total_seconds(), 0)
+    directive = Retry(delay) if cause is None else RetryOfCause(delay, quote_error(cause))
     directive.__cause__ = cause
     return directive

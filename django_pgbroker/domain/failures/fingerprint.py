@@ -54,6 +54,9 @@ HANDLER_CALLERS = (
     "django_pgbroker.worker.pools.sync_threads",
 )
 
+#: These raise a task's error again after its last retry. The earlier attempts only had the frames below them.
+_RERAISERS = frozenset({("celery.app.task", "Task.retry"), ("celery.utils.serialization", "raise_with_context")})
+
 
 def _normalize_url(found: re.Match[str]) -> str:
     """Reduce a URL to its scheme, its host and the path segments that look like words."""
@@ -190,7 +193,7 @@ def _application_functions(traceback: TracebackType) -> list[str]:
     while step is not None:
         frame = step.tb_frame
         module = str(frame.f_globals.get("__name__", "?"))
-        if module.startswith(HANDLER_CALLERS):
+        if module.startswith(HANDLER_CALLERS) or (module, frame.f_code.co_qualname) in _RERAISERS:
             found.clear()
         elif module.partition(".")[0] not in IGNORED_PACKAGES:
             found.pop(frame.f_code, None)
