@@ -73,12 +73,14 @@ class NameFilter(IdFilter):
     names: type[Model]
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        rows = self.names._default_manager.order_by("name").values_list("pk", "name")[:_MAX_LIST_LENGTH]
-        names = {str(pk): name for pk, name in rows}
+        names = {str(pk): name for pk, name in self.list_names().items()}
         if (selected := self.value()) and selected not in names:
             found = self.names._default_manager.filter(pk=int(selected)).values_list("name") if is_id(selected) else []
             names[selected] = next((name for (name,) in found), f"#{selected}")
         return [(pk, breakable(name)) for pk, name in names.items()]
+
+    def list_names(self) -> dict[int, str]:
+        return dict(self.names._default_manager.order_by("name").values_list("pk", "name")[:_MAX_LIST_LENGTH])
 
 
 class QueueFilter(NameFilter):
@@ -93,6 +95,12 @@ class JobTypeFilter(NameFilter):
     parameter_name = "job_type"
     column = "job_type_id"
     names = JobType
+
+    def list_names(self) -> dict[int, str]:
+        from django_pgbroker.operations.queries.unused_types import find_unused_types
+
+        unused = find_unused_types(names := super().list_names())
+        return {pk: name for pk, name in names.items() if pk not in unused}
 
 
 class LinkedFilter(IdFilter):

@@ -50,7 +50,10 @@ class ArgumentsForm(ReasonForm):
 
     def arguments(self) -> dict[str, Any]:
         """Return the entered arguments by name, or raise ``InvalidArguments``."""
-        return read_arguments(self.argument_fields, {each.name: self._text_of(each) for each in self.argument_fields})
+        return read_arguments(self.argument_fields, self.texts())
+
+    def texts(self) -> dict[str, str]:
+        return {each.name: self._text_of(each) for each in self.argument_fields}
 
     def values(self) -> dict[str, Any]:
         """Return the options that were entered."""

@@ -1,7 +1,8 @@
 """The views that enqueue, clone and edit a job and reveal its hidden arguments."""
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 from django import forms
@@ -24,13 +25,20 @@ from django_pgbroker.admin.display import link, shorten
 from django_pgbroker.admin.job_forms import ArgumentsForm, CloneForm, EnqueueForm
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, ENQUEUE_JOB, REVEAL_JOB
-from django_pgbroker.domain.errors import NotPermitted, PgbrokerError, UnknownJobType
+from django_pgbroker.domain.errors import JobNotFound, NotPermitted, PgbrokerError, UnknownJobType
+from django_pgbroker.domain.names import CELERY_INTERNAL_TASKS
 from django_pgbroker.domain.sensitive import redact_stored
 from django_pgbroker.models import Job, JobStep
-from django_pgbroker.operations.actions.jobs import clone_job, edit_job
+from django_pgbroker.operations.actions.jobs import clone_job, edit_unchanged_job
 from django_pgbroker.operations.actions.reveal import reveal_job
-from django_pgbroker.operations.enqueue.argument_fields import MAX_FORM_BYTES, list_fields
+from django_pgbroker.operations.enqueue.argument_fields import (
+    MAX_FORM_BYTES,
+    ArgumentField,
+    list_fields,
+    read_arguments,
+)
 from django_pgbroker.operations.enqueue.manual import can_enqueue_manually, enqueue_manually
+from django_pgbroker.operations.enqueue.task_fields import TaskFields
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.presenters.text import job_label, pretty_json
 from django_pgbroker.registry import JobType, registry
@@ -52,7 +60,8 @@ class JobTypeForm(forms.Form):
         super().__init__(*args, **options)
         field = self.fields["job_type"]
         assert isinstance(field, forms.ChoiceField)
-        field.choices = [(each.name, each.name) for each in registry.all() if can_enqueue_manually(each)]
+        names = [each.name for each in registry.all() if can_enqueue_manually(each)]
+        field.choices = [(name, name) for name in names if name not in CELERY_INTERNAL_TASKS]
 
 
 def _enqueue(model_admin: ActionAdmin, request: HttpRequest) -> HttpResponse:
@@ -67,20 +76,23 @@ def _enqueue(model_admin: ActionAdmin, request: HttpRequest) -> HttpResponse:
 
 
 def _enqueue_type(model_admin: ActionAdmin, request: HttpRequest, job_type: JobType) -> HttpResponse:
-    fields = list_fields(job_type)
+    task = TaskFields(job_type, [], {}) if job_type.is_celery_task else None
+    fields = task.fields if task else list_fields(job_type)
     context = {"submit": _("Enqueue"), "hidden": [("job_type", job_type.name)], "back_url": model_admin.list_url()}
     title = _("Enqueue %(job_type)s") % {"job_type": job_type.name}
     if CONFIRMED not in request.POST:
         form = EnqueueForm(argument_fields=fields, action=ENQUEUE_JOB)
         return render_page(model_admin, request, title, {**context, "form": form})
     form = EnqueueForm(request.POST, argument_fields=fields, action=ENQUEUE_JOB)
-    handle = _try_submit(
-        form,
-        lambda arguments: enqueue_manually(
-            job_type.name, arguments, actor=request.user, source="ui", reason=_reason(form), **form.values()
-        ),
-    )
-    if handle is None:
+
+    def perform() -> JobHandle:
+        arguments, defaults = task.write_new(form.texts()) if task else (form.arguments(), {})
+        options = defaults | form.values()
+        return enqueue_manually(
+            job_type.name, arguments, actor=request.user, source="ui", reason=_reason(form), **options
+        )
+
+    if (handle := _try_submit(form, perform)) is None:
         return render_page(model_admin, request, title, {**context, "form": form})
     duplicate = _("{job} already exists, so no new job was created.")
     _report_new_job(model_admin, request, handle, duplicate if handle.is_duplicate else _("{job} was enqueued."))
@@ -88,23 +100,22 @@ def _enqueue_type(model_admin: ActionAdmin, request: HttpRequest, job_type: JobT
 
 
 def _clone(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpResponse:
-    def perform(form: ArgumentsForm, arguments: dict[str, Any]) -> HttpResponse:
+    def perform(form: ArgumentsForm, arguments: dict[str, Any] | None, _stored: dict[str, Any]) -> None:
         handle = clone_job(
             pk, arguments=arguments, actor=request.user, source="ui", reason=_reason(form), **form.values()
         )
         _report_new_job(
             model_admin, request, handle, _("{job} was enqueued as a clone of job {original}."), original=pk
         )
-        return HttpResponseRedirect(model_admin.page_url(pk))
 
     return _arguments_view(model_admin, request, pk, CLONE_JOB, CloneForm, perform)
 
 
 def _edit(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpResponse:
-    def perform(form: ArgumentsForm, arguments: dict[str, Any]) -> HttpResponse:
-        report = edit_job(pk, arguments, actor=request.user, source="ui", reason=_reason(form))
+    def perform(form: ArgumentsForm, arguments: dict[str, Any] | None, stored: dict[str, Any]) -> None:
+        assert arguments is not None
+        report = edit_unchanged_job(pk, arguments, stored, actor=request.user, source="ui", reason=_reason(form))
         show_result(model_admin, request, EDIT_JOB, job_label(pk), report)
-        return HttpResponseRedirect(model_admin.page_url(pk))
 
     return _arguments_view(model_admin, request, pk, EDIT_JOB, ArgumentsForm, perform)
 
@@ -115,34 +126,26 @@ def _arguments_view(  # noqa: PLR0917
     pk: int,
     action: Action,
     form_class: type[ArgumentsForm],
-    perform: Callable[[ArgumentsForm, dict[str, Any]], HttpResponse],
+    perform: Callable[[ArgumentsForm, dict[str, Any] | None, dict[str, Any]], None],
 ) -> HttpResponse:
+    def leave(error: str = "") -> HttpResponse:
+        if error:
+            model_admin.message_user(request, error, messages.ERROR)
+        return HttpResponseRedirect(model_admin.find_page_url(request, pk) or model_admin.list_url())
+
     if (job := model_admin.find_permitted(request, action, pk)) is None:
-        return HttpResponseRedirect(model_admin.page_url(pk))
+        return model_admin.report_missing(request, pk)
     try:
         job_type: JobType = registry.get(job.job_type.name)
     except UnknownJobType as error:
-        model_admin.message_user(request, str(error), messages.ERROR)
-        return HttpResponseRedirect(model_admin.page_url(pk))
+        return leave(str(error))
     if not can_enqueue_manually(job_type):
-        notice = _("Jobs of the internal job type %(job_type)s cannot be edited or cloned.") % {
-            "job_type": job_type.name
-        }
-        model_admin.message_user(request, notice, messages.ERROR)
-        return HttpResponseRedirect(model_admin.page_url(pk))
+        notice = _("Jobs of the internal job type %(job_type)s cannot be edited or cloned.")
+        return leave(notice % {"job_type": job_type.name})
     stored, version = _stored_arguments(job)
-    try:
-        text = json.dumps(stored)
-        if has_secrets(job_type, text):
-            text, version = json.dumps(load_for_editing(job_type, text, version, job.tenant.name)), None
-        arguments = load_arguments(job_type, text, version, None, lenient=True)
-    except Exception as error:  # An upcaster or a storage failed. An edit can still repair the job.
-        arguments = job_type.types.restore(redact_stored(stored, job_type.sensitive), lenient=True)
-        if CONFIRMED not in request.POST:
-            notice = _("The arguments could not be loaded, so the form shows them as they are stored. %(error)s")
-            problem = find_secrets_in(stored, job_type.sensitive).redact(f"{type(error).__name__}: {error}")
-            model_admin.message_user(request, notice % {"error": problem}, messages.WARNING)
-    fields = list_fields(job_type, arguments)
+    fields, read = _describe_arguments(job_type, _load_for_form(model_admin, request, job, job_type, stored, version))
+    if action is EDIT_JOB and read is None:
+        return leave(_("Only a task whose message is uncompressed JSON can be edited. Nothing was changed."))
     heading = _("Edit the arguments of %(target)s") if action is EDIT_JOB else _("Clone %(target)s")
     title = heading % {"target": model_admin.describe_row(job)}
     context: dict[str, Any] = {
@@ -160,21 +163,60 @@ def _arguments_view(  # noqa: PLR0917
         )
         model_admin.message_user(request, notice, messages.ERROR)
     if CONFIRMED not in request.POST or is_outdated:
-        if action is EDIT_JOB and JobStep.objects.filter(job_id=pk).exists():
+        if action is EDIT_JOB and not job_type.is_celery_task and JobStep.objects.filter(job_id=pk).exists():
             notice = _("This job has saved steps. If you change its arguments, all of its steps will run again.")
             model_admin.message_user(request, notice, messages.WARNING)
         form = form_class(argument_fields=fields, action=action)
         return render_page(model_admin, request, title, {**context, "form": form})
     form = form_class(request.POST, argument_fields=fields, action=action)
-    response = _try_submit(form, lambda arguments: perform(form, arguments))
-    return response or render_page(model_admin, request, title, {**context, "form": form})
+
+    def submit() -> HttpResponse:
+        try:
+            perform(form, read(form.texts()) if read else None, stored)
+        except JobNotFound:
+            return model_admin.report_missing(request, pk)
+        return leave()
+
+    return _try_submit(form, submit) or render_page(model_admin, request, title, {**context, "form": form})
 
 
-def _try_submit[T](form: ArgumentsForm, perform: Callable[[dict[str, Any]], T]) -> T | None:
-    """Call ``perform`` with the form's arguments. Return ``None`` if the form must be shown again with errors."""
+def _load_for_form(  # noqa: PLR0917
+    model_admin: ActionAdmin,
+    request: HttpRequest,
+    job: Any,
+    job_type: JobType,
+    stored: dict[str, Any],
+    version: int | None,
+) -> dict[str, Any]:
+    try:
+        text = json.dumps(stored)
+        if has_secrets(job_type, text):
+            text, version = json.dumps(load_for_editing(job_type, text, version, job.tenant.name)), None
+        return load_arguments(job_type, text, version, None, lenient=True)
+    except Exception as error:  # An upcaster or a storage failed. An edit can still repair the job.
+        if CONFIRMED not in request.POST:
+            notice = _("The arguments could not be loaded, so the form shows them as they are stored. %(error)s")
+            problem = find_secrets_in(stored, job_type.sensitive).redact(f"{type(error).__name__}: {error}")
+            model_admin.message_user(request, notice % {"error": problem}, messages.WARNING)
+        return dict(job_type.types.restore(redact_stored(stored, job_type.sensitive), lenient=True))
+
+
+def _describe_arguments(
+    job_type: JobType, arguments: dict[str, Any]
+) -> tuple[tuple[ArgumentField, ...], Callable[[Mapping[str, str]], dict[str, Any]] | None]:
+    """Return the fields, and the function that reads their texts. It is ``None`` if the arguments can't change."""
+    if not job_type.is_celery_task:
+        fields = list_fields(job_type, arguments)
+        return fields, partial(read_arguments, fields)
+    task = TaskFields.of_message(job_type, arguments)
+    return (task.fields, task.write_edit) if task else ((), None)
+
+
+def _try_submit[T](form: ArgumentsForm, perform: Callable[[], T]) -> T | None:
+    """Call ``perform`` if the form is valid. Return ``None`` if the form must be shown again with errors."""
     try:
         if form.is_valid():
-            return perform(form.arguments())
+            return perform()
     except NotPermitted as error:
         raise PermissionDenied(str(error)) from error
     except PgbrokerError as error:

@@ -23,7 +23,7 @@ EMPTY_REPRS = {"argsrepr": "()", "kwargsrepr": "{}"}
 #: The key of an envelope that names the reprs that the caller has written. The others are Celery's, and hide nothing.
 OWN_REPRS = "own_reprs"
 
-#: The last key of an envelope instead, if neither the call nor a later step has such a repr. The search looks for it.
+#: The key of an envelope instead, if neither the call nor a later step has such a repr.
 REPRS_OK = "reprs_ok"
 
 #: The message property that takes the envelope's mark to the task's process: the names of the caller's own reprs.

@@ -111,13 +111,13 @@ class TaskCredentials:
             if (is_encoded or headers != self._headers) and "body" in self._stored:
                 changed["body"] = REDACTED
         elif (hidden := self._hide_body(secrets)) != list(body):
-            changed["body"] = REDACTED if self._envelope.get("is_base64") else _write_json(hidden)
+            changed["body"] = REDACTED if self._envelope.get("is_base64") else write_json(hidden)
             own = self._find_own_reprs(body)
             for name, old, new in zip(EMPTY_REPRS, body, hidden, strict=False):
                 if isinstance(text := headers.get(name), str) and old != new:
                     headers = headers | {name: _hide_text(text, secrets) if name in own else write_default_repr(new)}
         if headers != self._headers:
-            changed["envelope"] = _write_json(replace_headers(self._envelope, headers))
+            changed["envelope"] = write_json(replace_headers(self._envelope, headers))
         return {**self._stored, **changed} if changed else self._stored
 
     def _hide_body(self, secrets: Secrets) -> list[Any]:
@@ -177,7 +177,7 @@ def _hide_text(text: str, secrets: Secrets) -> str:
     return secrets.redact(hide_in_repr(text) if text.rstrip("'])}").endswith("...") else text)
 
 
-def _write_json(value: object) -> str:
+def write_json(value: object) -> str:
     return json.dumps(value, default=_mark, skipkeys=True)
 
 

@@ -22,6 +22,12 @@ RELEASE_JOB_TYPE = "pgbroker.release_error"
 #: Internal job types. Their jobs can't be edited, cloned or redriven.
 INTERNAL_JOB_TYPES = frozenset({BULK_JOB_TYPE, GROUP_JOB_TYPE, REORDER_JOB_TYPE, RELEASE_JOB_TYPE})
 
+#: The tasks that every Celery app has.
+CELERY_INTERNAL_TASKS = frozenset(
+    f"celery.{name}"
+    for name in ("accumulate", "backend_cleanup", "chain", "chord", "chord_unlock", "chunks", "group", "map", "starmap")
+)
+
 #: The job type that delivers an email, and the backend that enqueues it.
 MAIL_JOB_TYPE = "pgbroker.send_mail"
 MAIL_BACKEND = "django_pgbroker.mail.EmailBackend"

@@ -1,4 +1,4 @@
-"""Internal signals for the stages of a worker and for cancelled jobs. Adapters in ``contrib`` receive them."""
+"""Internal signals for the stages of a worker and for actions on jobs. Adapters in ``contrib`` receive them."""
 
 from enum import Enum, auto
 
@@ -24,6 +24,12 @@ worker_event = Signal()
 
 #: Passes ``jobs`` and ``using``, before the commit. No worker will report these jobs, because none had claimed them.
 waiting_jobs_cancelled = Signal()
+
+#: Passes the locked ``jobs`` and ``using``. A receiver returns the reasons not to redrive some of them, by ID.
+redrive_requested = Signal()
+
+#: Passes ``jobs`` and ``using``, before the commit, so no worker has claimed them yet.
+jobs_redriven = Signal()
 
 #: Passes ``using``, after ``migrate`` or a worker has created the rows of the declared queues.
 names_declared = Signal()

@@ -33,7 +33,9 @@ from django_pgbroker.registry import registry
 from django_pgbroker.runtime.lifecycle import (
     beat_call_wanted,
     database_migrated,
+    jobs_redriven,
     names_declared,
+    redrive_requested,
     task_names_wanted,
     task_parameters_wanted,
     waiting_jobs_cancelled,
@@ -51,6 +53,8 @@ _check_late_entries = lazy_function(f"{__name__}.checks.check_late_entries")
 _convert_old_tasks = lazy_function(f"{__name__}.old_tasks.convert_old_tasks")
 _declare_default_name = lazy_function(f"{__name__}.queues.declare_default_name")
 _find_beat_call = lazy_function(f"{__name__}.beat.find_call")
+_find_revoked = lazy_function(f"{__name__}.redrives.find_revoked")
+_forget_results = lazy_function(f"{__name__}.redrives.forget_results")
 _guard_results = lazy_function(f"{__name__}.uncommitted.guard_results")
 _list_parameters = lazy_function(f"{__name__}.parameters.list_parameters")
 _list_task_names = lazy_function(f"{__name__}.parameters.list_task_names")
@@ -69,6 +73,8 @@ def install() -> None:
     register(_check)
     register(_check_beat, "pgbroker_beat", deploy=True)
     waiting_jobs_cancelled.connect(_on_cancelled)
+    redrive_requested.connect(_on_redrive_requested)
+    jobs_redriven.connect(_on_redriven)
     names_declared.connect(_on_names_declared)
     database_migrated.connect(_on_migrated)
     task_names_wanted.connect(_on_task_names_wanted)
@@ -103,6 +109,15 @@ def _check_beat(**_: Any) -> list[CheckMessage]:
 def _on_cancelled(jobs: list[Any], using: str, **_: Any) -> None:
     if find_app():
         _revoke_cancelled(jobs, using)
+
+
+def _on_redrive_requested(jobs: list[Any], using: str, **_: Any) -> Any:
+    return _find_revoked(jobs, using) if find_app() else {}
+
+
+def _on_redriven(jobs: list[Any], using: str, **_: Any) -> None:
+    if find_app():
+        _forget_results(jobs, using)
 
 
 def _on_names_declared(using: str, **_: Any) -> None:

@@ -6,8 +6,9 @@ from contextlib import suppress
 from itertools import takewhile
 from typing import Any
 
-from django_pgbroker.contrib.celery.app import find_app, list_all_apps
+from django_pgbroker.contrib.celery.app import find_app, get_app, list_all_apps
 from django_pgbroker.contrib.celery.job_types import import_tasks
+from django_pgbroker.contrib.celery.names import job_type_name
 from django_pgbroker.domain.wrappers import find_parameters, inspect_signature
 
 
@@ -38,11 +39,31 @@ def list_parameters(task_name: str, *, only_certain: bool = False) -> tuple[str,
     return ()
 
 
+def describe_task(job_type: str) -> list[inspect.Parameter]:
+    """Return the parameters of the task with this job type. It takes any keyword if this process doesn't have it."""
+    tasks = (task for name, task in get_app().tasks.items() if job_type_name(name) == job_type)
+    return (
+        _describe(task) if (task := next(tasks, None)) else [inspect.Parameter("kwargs", inspect.Parameter.VAR_KEYWORD)]
+    )
+
+
 def _list_certain(task: Any) -> list[str]:
-    """Celery keeps the task's function in ``__wrapped__``, without the wrapper that ``autoretry_for`` adds."""
+    return _list_positional(_describe(task))
+
+
+def _describe(task: Any) -> list[inspect.Parameter]:
+    """Celery keeps the task's function in ``__wrapped__``, without the wrapper that ``autoretry_for`` adds.
+
+    A decorator can change the positions, so the parameters behind one only count as keywords.
+    """
     run = getattr(task, "__wrapped__", task.run)
     parameters, is_wrapped = find_parameters(getattr(run, "__func__", run))
-    return [] if is_wrapped else _list_positional(parameters)[inspect.ismethod(run) :]
+    if inspect.ismethod(run) and _list_positional(parameters):
+        del parameters[0]
+    return [
+        each.replace(kind=each.KEYWORD_ONLY) if is_wrapped and each.kind <= each.POSITIONAL_OR_KEYWORD else each
+        for each in parameters
+    ]
 
 
 def _list_positional(parameters: Iterable[inspect.Parameter]) -> list[str]:

@@ -76,7 +76,7 @@ def is_revoked(message: TaskMessage, claim: ClaimedJob, connect: Borrow | None =
     revoked = _read_revocations(query, tenant, *(claim.first_run or (math.inf, 0.0)))
     if revoked is not None and not revoked:
         return False
-    keys = [_id_key(message.task_id), *stamp_keys(message.stamps)]
+    keys = list_keys(message)
     return query(has_revocation, tenant, keys) if revoked is None else not revoked.isdisjoint(keys)
 
 
@@ -108,6 +108,11 @@ def _query[T](connect: Borrow | None, statement: Callable[..., T], *args: object
             return statement(gateway, *args)
 
     return use_database(run)
+
+
+def list_keys(message: TaskMessage) -> list[str]:
+    """Return the keys that can revoke a task."""
+    return [_id_key(message.task_id), *stamp_keys(message.stamps)]
 
 
 def _id_key(task_id: object) -> str:

@@ -25,9 +25,11 @@ from django_pgbroker.operations.actors import Actor
 from django_pgbroker.operations.enqueue.entered_arguments import read_entered
 from django_pgbroker.operations.enqueue.offload import offload
 from django_pgbroker.operations.enqueue.pipeline import run_pipeline
+from django_pgbroker.operations.enqueue.task_jobs import as_new_task, is_task_job
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.encryption import redact_arguments
 from django_pgbroker.runtime.hidden_arguments import keep_hidden
+from django_pgbroker.runtime.lifecycle import jobs_redriven, redrive_requested
 from django_pgbroker.runtime.payloads import (
     dump_arguments,
     encrypt_payload,
@@ -134,7 +136,9 @@ def _redrive(gateway: CallerGateway, jobs: Sequence[LockedJob], options: Options
     """
     keep_attempts, force = bool(options.get("keep_attempts")), bool(options.get("force"))
     handled = lock_handled_failures(gateway, [job.id for job in jobs])
-    refused = {} if force else handled.refused
+    refused = {} if force else dict(handled.refused)
+    for _, reasons in redrive_requested.send(None, jobs=jobs, using=gateway.alias):
+        refused |= reasons
     jobs = [job for job in jobs if job.id not in refused]
     keys = RedriveKeys(gateway, jobs)
     ids = [job.id for job in jobs if job.id not in keys.refused]
@@ -160,6 +164,7 @@ def _redrive(gateway: CallerGateway, jobs: Sequence[LockedJob], options: Options
         after["force"] = True
     if blocked:
         after["blocked"] = len(blocked)
+    jobs_redriven.send(None, jobs=[job for job in jobs if job.id in changed], using=gateway.alias)
     return BatchResult(
         changed,
         after,
@@ -211,6 +216,8 @@ def _edit(gateway: CallerGateway, jobs: Sequence[LockedJob], options: Options, a
     stored = store.find_job_to_clone(gateway, job, get_settings().default_timeout_seconds)
     if stored is None:
         return BatchResult([], {}, unchanged="payload no longer exists")
+    if "replaces" in options and json.loads(stored.arguments) != options["replaces"]:
+        return BatchResult([], {}, unchanged="its arguments have changed since they were read")
     if reason := _check_version(declared, stored):
         return BatchResult([], {}, unchanged=reason)
     arguments = _encode(declared, stored, options["arguments"], actor)
@@ -270,7 +277,8 @@ def _clone(gateway: CallerGateway, jobs: Sequence[LockedJob], options: Options, 
     else:
         arguments = encrypt_payload(job.job_type, read_payload(clone.arguments), job.tenant)
     keys = (find_key(job, arguments, spec.version).on_conflict("skip"),) if is_unique(job) else ()
-    stored = run_pipeline([clone._replace(spec=spec, arguments=arguments, keys=keys)])
+    clone = clone._replace(spec=spec, arguments=arguments, keys=keys)
+    stored = run_pipeline([as_new_task(clone) if is_task_job(clone) else clone])
     [new_id] = stored.ids
     if stored.duplicates:
         return BatchResult([], {}, unchanged=describe_held_key(new_id))

@@ -219,6 +219,14 @@ def edit_job(job_id: int, arguments: Mapping[str, object], **kwargs: Unpack[Acti
     return change_jobs(actions.EDIT_JOB, read_job_id(job_id), options, **kwargs)
 
 
+def edit_unchanged_job(
+    job_id: int, arguments: Mapping[str, object], stored: Mapping[str, object], **kwargs: Unpack[ActionKwargs]
+) -> ActionReport:
+    """Like ``edit_job()``, but only if the job still has these ``stored`` arguments once it is locked."""
+    options = {"arguments": require_dict(arguments), "replaces": stored}
+    return change_jobs(actions.EDIT_JOB, read_job_id(job_id), options, **kwargs)
+
+
 def clone_job(
     job_id: int,
     *,
@@ -228,6 +236,8 @@ def clone_job(
     **kwargs: Unpack[ActionKwargs],
 ) -> JobHandle:
     """Enqueue a copy of a job in any state and return the handle of the copy, which is due immediately.
+
+    The copy of a Celery task has a new task ID, and is in no chain, group or chord.
 
     Args:
         job_id: The ID of the original job.

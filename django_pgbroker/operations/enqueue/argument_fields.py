@@ -115,7 +115,7 @@ def list_fields(job_type: JobType, stored: Mapping[str, Any] | None = None) -> t
             job_type.name, OTHER_ARGUMENTS, FieldKind.JSON, is_required=False, hint=hint, classes=job_type.types.classes
         )
         filled.append((_omit_if_large(field, others) or _with_json(field, others)) if others else field)
-    return _omit_longest(list(map(_without_credentials, filled)))
+    return omit_longest(list(map(_without_credentials, filled)))
 
 
 def _omit_if_large(field: ArgumentField, value: Any) -> ArgumentField | None:
@@ -126,7 +126,7 @@ def _omit_if_large(field: ArgumentField, value: Any) -> ArgumentField | None:
     return None
 
 
-def _omit_longest(fields: list[ArgumentField]) -> tuple[ArgumentField, ...]:
+def omit_longest(fields: list[ArgumentField]) -> tuple[ArgumentField, ...]:
     sizes = sorted((len((each.initial or "").encode()), each.name) for each in fields)
     totals = accumulate(size for size, _ in sizes)
     omitted = {name: size for (size, name), total in zip(sizes, totals, strict=True) if total > MAX_FORM_BYTES}
@@ -219,7 +219,7 @@ def _read_each(fields: tuple[ArgumentField, ...], texts: Mapping[str, str]) -> I
 
 def _build_field(job_type: JobType, parameter: Parameter) -> ArgumentField:
     typed = job_type.types.typed_parameters.get(parameter.name)
-    kind, hint, choices = _choose_kind(typed or parameter.annotation)
+    kind, hint, choices = choose_kind(typed or parameter.annotation)
     return ArgumentField(
         job_type.name,
         parameter.name,
@@ -234,12 +234,12 @@ def _build_field(job_type: JobType, parameter: Parameter) -> ArgumentField:
     )
 
 
-def _choose_kind(annotation: Any) -> tuple[FieldKind, str, tuple[Any, ...]]:
+def choose_kind(annotation: Any) -> tuple[FieldKind, str, tuple[Any, ...]]:
     origin, parts = split(annotation)
     choices = tuple(origin) if isinstance(origin, EnumType) else parts
     if origin in (Union, types.UnionType):
         members = [part for part in parts if part is not type(None)]
-        return _choose_kind(members[0]) if len(members) == 1 else (FieldKind.JSON, "JSON.", ())
+        return choose_kind(members[0]) if len(members) == 1 else (FieldKind.JSON, "JSON.", ())
     if origin is Literal or isinstance(origin, EnumType):
         with suppress(InvalidPayload):
             return FieldKind.CHOICE, "", tuple(map(without_types, choices))

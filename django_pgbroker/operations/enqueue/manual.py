@@ -8,6 +8,7 @@ from django_pgbroker.domain.actions import ENQUEUE_JOB
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.names import is_built_in
 from django_pgbroker.domain.options import OPTION_NAMES, JobOptions, describe_unknown
+from django_pgbroker.lazy import lazy_function
 from django_pgbroker.operations.actions.permissions import require
 from django_pgbroker.operations.actions.runner import ActionRun
 from django_pgbroker.operations.actors import ActorLike, read_actor
@@ -15,9 +16,12 @@ from django_pgbroker.operations.databases import alias_for_queue, open_caller_ga
 from django_pgbroker.operations.enqueue.api import enqueue_jobs, require_dict
 from django_pgbroker.operations.enqueue.entered_arguments import read_entered
 from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_options
+from django_pgbroker.operations.enqueue.task_jobs import as_task
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.store.errors import wrapping_database_errors
+
+_make_key = lazy_function("django_pgbroker.contrib.celery.names.make_key")
 
 #: The options that an operator can set. ``created_by`` is always the actor.
 MANUAL_OPTIONS = tuple(name for name in OPTION_NAMES if name not in ("created_by", "using"))
@@ -58,7 +62,8 @@ def enqueue_manually(
     bound = read_entered(declared, arguments)
     gateway = open_caller_gateway(alias_for_queue(spec.queue, using))
     with wrapping_database_errors(f"enqueue a job of type {spec.job_type!r}"), gateway.all_or_nothing():
-        [handle] = enqueue_jobs([prepare_job(declared, bound, job_options, gateway.alias)._replace(is_audited=True)])
+        job = prepare_job(declared, bound, job_options, gateway.alias)._replace(is_audited=True)
+        [handle] = enqueue_jobs([as_task(job, _make_key(bound["task_id"])) if declared.is_celery_task else job])
         ActionRun(ENQUEUE_JOB, requester, gateway).audit(
             {"jobs": [handle.id], "queues": [spec.queue]},
             tenant=spec.tenant,

@@ -1,0 +1,89 @@
+"""Keep Celery's results true when an operator redrives tasks."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from typing import Any
+
+from celery.states import READY_STATES
+from django.apps import apps
+from django.db import transaction
+from django.db.models import F
+
+from django_pgbroker import telemetry
+from django_pgbroker.conf import get_settings
+from django_pgbroker.contrib.celery.job_types import TaskJobType
+from django_pgbroker.contrib.celery.reporting import find_message, make_request, read_context
+from django_pgbroker.contrib.celery.revocations import list_keys
+from django_pgbroker.domain.errors import InvalidPayload
+from django_pgbroker.domain.job_identity import JobIdentity
+from django_pgbroker.domain.names import DEFAULT_TENANT
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.registry import registry
+from django_pgbroker.store.job_locks import LockedJob
+from django_pgbroker.store.revocations import find_revocations, has_revocation
+from django_pgbroker.tenancy import Scoped, scope_of_job
+
+
+def find_revoked(jobs: Sequence[LockedJob], using: str) -> dict[int, str]:
+    """Return a reason for each task that a worker would cancel again. Celery's workers remember revocations too."""
+    settings, reasons = get_settings(), {}
+    tasks = _pick_tasks(jobs)
+    for tenant in {job.tenant for job in tasks}:
+        gateway, owner = open_caller_gateway(settings.database), tenant if settings.tenancy else DEFAULT_TENANT
+        with Scoped(scope_of_job(tenant)):
+            for job in tasks if find_revocations(gateway, owner, 1) else ():
+                with suppress(InvalidPayload, LookupError, TypeError, ValueError):  # The worker reports a bad message.
+                    message = find_message(job.id, using) if job.tenant == tenant else None
+                    if message and has_revocation(gateway, owner, list_keys(message)):
+                        reasons[job.id] = "its Celery task is revoked, clone it instead"
+    return reasons
+
+
+def forget_results(jobs: Sequence[LockedJob], using: str) -> None:
+    """Make tasks and the rest of their chains ``PENDING`` again. After the commit, this could delete a new result."""
+    broken: set[int] = set()
+    for job in _pick_tasks(jobs):
+        backend = None
+        try:
+            with Scoped(scope_of_job(job.tenant)), transaction.atomic(using):
+                if (message := find_message(job.id, using)) is None:
+                    continue
+                request = make_request(message)
+                task_ids = [request.id, *_list_ids(read_context(request).get("chain") or ())]
+                # A backend that is down would delay each job of the batch.
+                if id(request.task.backend) not in broken:
+                    backend = request.task.backend
+                    _rejoin_chord(backend, request)
+                    for task_id in task_ids:
+                        backend.forget(task_id)
+        except NotImplementedError:  # There is no result backend.
+            broken.add(id(backend))
+        except Exception as error:  # The task still runs, and then replaces its result.
+            broken.add(id(backend))
+            telemetry.error(
+                "celery.result_not_stored",
+                f"The job was redriven, but its task's old result could not be deleted. Error: {error!r}",
+                about=JobIdentity(job.id, job.job_type, job.queue, job.tenant, None, None, None),
+            )
+
+
+def _rejoin_chord(backend: Any, request: Any) -> None:
+    """``django-db`` would count a member twice, so the chord would stop waiting too early and never get a result."""
+    is_django_db = any(each.__module__ == "django_celery_results.backends.database" for each in type(backend).__mro__)
+    if is_django_db and request.group and backend.get_task_meta(request.id, cache=False)["status"] in READY_STATES:
+        counters = apps.get_model("django_celery_results", "ChordCounter").objects.filter(group_id=request.group)
+        counters.update(count=F("count") + 1)
+
+
+def _pick_tasks(jobs: Iterable[LockedJob]) -> list[LockedJob]:
+    """A task's type may be unknown here."""
+    return [job for job in jobs if isinstance(registry.find(job.job_type), TaskJobType | None)]
+
+
+def _list_ids(signatures: Any) -> Iterator[str]:
+    """Celery marks these later steps as failed with the task."""
+    for each in [signatures] if isinstance(signatures, dict) else signatures:
+        if task_id := each.get("options", {}).get("task_id"):
+            yield task_id
+        for part in ("tasks", "header", "body") if each.get("subtask_type") else ():
+            yield from _list_ids(each["kwargs"].get(part) or ())

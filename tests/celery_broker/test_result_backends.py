@@ -1,0 +1,126 @@
+"""After an operator's action, ``AsyncResult`` is true with the result backends ``django-db`` and Redis."""
+
+import pytest
+from celery import chain, chord
+from django.apps import AppConfig, apps
+from django.db import connection
+
+import django_pgbroker as broker
+from django_pgbroker.models import Job
+from django_pgbroker.testing import run_jobs
+from tests.celery_broker.helpers import job_of
+from tests.outbox.brokers import Redis
+
+
+@pytest.fixture(scope="module")
+def redis_url(tmp_path_factory):
+    with Redis(tmp_path_factory.mktemp("redis")) as server:
+        yield server.start().url
+
+
+@pytest.fixture
+def results_tables(broker_database):
+    """Changing ``INSTALLED_APPS`` would start every app again, and leave these models in the admin."""
+    pytest.importorskip("django_celery_results")
+    config = apps.app_configs["django_celery_results"] = AppConfig.create("django_celery_results")
+    config.apps = apps
+    config.import_models()
+
+    def apply(method):
+        with connection.schema_editor() as editor:
+            for model in config.get_models():
+                getattr(editor, method)(model)
+
+    apply("create_model")
+    yield "django-db"
+    apply("delete_model")
+    del apps.app_configs[config.label]
+    apps.clear_cache()
+
+
+@pytest.fixture(params=["results_tables", "redis_url"])
+def charge(request, app):
+    app.conf.result_backend = request.getfixturevalue(request.param)
+
+    @app.task(name="shop.charge", bind=True, shared=False, errors={})
+    def charge(self, amount):
+        if error := self.errors.pop(str(amount), None):
+            raise self.retry(countdown=60) if error == "retry" else error
+        return amount
+
+    return charge
+
+
+def state_of(result):
+    """A result object keeps a final state."""
+    return result.app.AsyncResult(result.id).state
+
+
+def test_a_redriven_task_is_pending_until_it_has_run(charge):
+    charge.errors["1"] = ValueError()
+    last = chain(charge.s(1), charge.s()).delay()
+    run_jobs(raise_errors=False)
+    assert state_of(last.parent) == "FAILURE"
+
+    broker.redrive_jobs(job_of(last.parent).id, actor="ops")
+    assert (state_of(last.parent), state_of(last)) == ("PENDING", "PENDING")
+    run_jobs()
+    assert charge.AsyncResult(last.id).get(timeout=30) == 1
+
+
+@pytest.mark.parametrize("has_retried", [False, True])
+def test_a_cancelled_task_is_revoked_until_it_is_redriven(charge, has_retried):
+    result = charge.delay(1)
+    if has_retried:
+        charge.errors["1"] = "retry"
+        run_jobs(raise_errors=False)
+        assert state_of(result) == "RETRY"
+    broker.cancel_jobs(job_of(result).id, actor="ops")
+    assert state_of(result) == "REVOKED"
+
+    broker.retry_jobs(job_of(result).id, actor="ops")
+    assert state_of(result) == "PENDING"
+    run_jobs()
+    assert state_of(result) == "SUCCESS"
+
+
+def test_a_task_that_celery_has_revoked_can_only_be_cloned(charge):
+    result, other = charge.delay(1), charge.delay(2)
+    result.revoke()
+    broker.cancel_jobs(job_of(other).id, actor="ops")
+    report = broker.redrive_jobs([job_of(result).id, job_of(other).id], actor="ops")
+    clone = broker.clone_job(job_of(result).id, actor="ops")
+    run_jobs()
+
+    assert (report.ids, report.refused) == ((job_of(other).id,), 1)
+    assert (state_of(result), state_of(other), clone.wait(0)) == ("REVOKED", "SUCCESS", "1")
+
+
+@pytest.mark.parametrize(("end", "is_early"), [("failure", False), ("failure", True), ("cancel", True)])
+def test_a_chord_ends_if_a_member_is_redriven(charge, end, is_early):
+    """An early redrive comes before the other members have run."""
+    result = chord([charge.s(1), charge.s(2).set(countdown=60), charge.s(3).set(countdown=60)], charge.s()).delay()
+    first, *others = Job.objects.order_by("pk").values_list("pk", flat=True)
+    if end == "cancel":
+        broker.cancel_jobs(first, actor="ops")
+    else:
+        charge.errors["1"] = ValueError()
+        run_jobs(raise_errors=False)
+    steps = [(broker.run_jobs_now, each) for each in others]
+    steps.insert(0 if is_early else 2, (broker.redrive_jobs, first))
+    for action, pk in steps:
+        action(pk, actor="ops")
+        run_jobs(raise_errors=False)
+
+    assert [state_of(each) for each in result.parent.results] == ["SUCCESS"] * 3
+    # Redis keeps the first outcome of each member.
+    assert state_of(result) == ("SUCCESS" if is_early and charge.app.conf.result_backend == "django-db" else "FAILURE")
+
+
+def test_a_backend_that_is_down_does_not_prevent_a_redrive(app, echo, monkeypatch):
+    ids = [job_of(echo.delay()).id for _ in range(2)]
+    broker.cancel_jobs(ids, actor="ops")
+    calls = []
+    monkeypatch.setattr(app.backend, "forget", lambda task_id: calls.append(task_id) or 1 / 0)
+
+    assert (broker.redrive_jobs(ids, actor="ops").changed, len(calls)) == (2, 1)
