@@ -130,7 +130,7 @@ class ReadOnlyAdmin(_ModelAdmin):
 
     def _is_text_search(self, term: str) -> bool:
         term = term.strip()
-        return self.search_fields != ("id",) and not (term.startswith("#") and is_id(term[1:]))
+        return self.search_fields not in {(), ("id",)} and not (term.startswith("#") and is_id(term[1:]))
 
     @override
     def has_module_permission(self, request: HttpRequest) -> bool:

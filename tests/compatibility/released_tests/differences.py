@@ -7,6 +7,7 @@ Don't list one for any other reason: repair the package instead.
 ROLE_TEST = "worker_processes/test_at_most_once.py::test_a_handlers_session_does_not_keep_jobs_from_starting"
 BAD_INPUT_TEST = "operations/test_enqueue_functions.py::test_the_public_function_refuses_bad_input"
 INVALID_TEST = "known_bugs/test_invalid_json_values.py::test_invalid_argument_is_rejected_with_its_path_before_sql"
+RANGE_TEST = "admin/test_schedules.py::test_a_range_that_cannot_be_backfilled_is_refused"
 ECHO_TEST = "management/test_malicious_input.py::test_a_huge_argument_is_not_echoed"
 WITHOUT_SUBCOMMANDS = (
     "audit check doctor erase reaper redrive reencrypt reindex retention roles scheduler staging status worker"
@@ -27,6 +28,34 @@ DIFFERENCES = {
     ],
     "A relative deadline counted from the enqueue, so the scheduler had no task that starts it.": [
         "management/test_scheduler.py::test_once_promotes_due_jobs_resumes_queues_and_prints_counts",
+    ],
+    "The schedule form took only a cron expression or a typed duration, and arguments as JSON.": [
+        "admin/test_schedule_form.py::test_preview_shows_the_next_ten_runs_and_saves_nothing",
+        "admin/test_schedule_form.py::test_preview_explains_daylight_saving_changes",
+        "admin/test_schedule_form.py::test_invalid_input_is_a_field_error_and_saves_nothing",
+        "admin/test_schedule_form.py::test_duplicate_name_is_a_field_error",
+        "admin/test_schedule_form.py::test_run_group_schedule_is_saved_and_displayed",
+        "admin/test_schedule_form.py::test_times_are_interpreted_in_the_schedules_time_zone",
+        "admin/test_schedule_form.py::test_edit_is_rejected_after_a_concurrent_change",
+        "admin/test_schedule_form.py::test_invalid_stored_definition_can_be_viewed_and_fixed",
+        "sensitive_arguments/test_sensitive_pages.py::test_displays",
+        "typed_arguments/test_entered_json.py::test_the_schedule_form_refuses_invalid_text",
+    ],
+    "The pages of a schedule used its own time zone and UTC, instead of the current time zone.": [
+        "admin/test_schedules.py::test_backfill_can_be_previewed_before_it_runs",
+        "admin/test_schedules.py::test_redundant_job_name_and_utc_column_are_omitted",
+        f"{RANGE_TEST}[2026-03-29 02:30-2026-04-01-Europe/Berlin]",
+        f"{RANGE_TEST}[2026-03-01-2026-02-01-2026-01-31 23:00:00]",
+        f"{RANGE_TEST}[2099-03-01-2099-04-01-2099-02-28 23:00:00]",
+    ],
+    "A search found a schedule only by the start of its name.": [
+        "admin/test_schedules.py::test_search_matches_a_name_prefix_or_an_id",
+    ],
+    "A duration's unit could not be written in full.": [
+        "management/test_audit.py::test_invalid_time_is_rejected[2 hours]",
+    ],
+    "A schedule's last run left out manual runs.": [
+        "operations/test_schedules.py::test_manual_run_does_not_change_next_run_time",
     ],
     "A graceful shutdown made a dead letter of a task that can't be repeated.": [
         "celery_broker/test_processes.py::test_a_task_that_a_shutdown_interrupts_is_not_run_again",
