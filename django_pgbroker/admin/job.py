@@ -29,7 +29,6 @@ from django_pgbroker.admin.display import (
 from django_pgbroker.admin.failures.error_group import FingerprintFilter
 from django_pgbroker.admin.job_detail import JobDetailAdmin, with_argument_buttons, with_enqueue, with_stack_button
 from django_pgbroker.admin.job_list.filters import ANY_TIME, JOB_FILTERS, LastErrorFilter, PrefetchedFilter
-from django_pgbroker.admin.job_list.matching import KNOWN_FILTERS, read_filter
 from django_pgbroker.admin.job_list.preview import describe_arguments
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.domain.job_filter import JobFilter
@@ -74,6 +73,8 @@ class BaseJobAdmin(JobDetailAdmin):
 
     @override
     def get_matching_error(self, request: HttpRequest) -> str:
+        from django_pgbroker.admin.job_list.matching import KNOWN_FILTERS
+
         unsupported = [name for name in self.filter_names() if name in request.GET and name not in KNOWN_FILTERS]
         if request.GET.get("q") and not self.has_standard_search:
             unsupported.append("q")
@@ -89,6 +90,7 @@ class BaseJobAdmin(JobDetailAdmin):
 
     @override
     def read_job_filter(self, request: HttpRequest, states: frozenset[JobState]) -> JobFilter:
+        from django_pgbroker.admin.job_list.matching import read_filter
         from django_pgbroker.operations.queries.job_finder import read_search
 
         job_filter = read_filter(states, request.GET.dict())

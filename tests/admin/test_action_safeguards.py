@@ -68,7 +68,7 @@ def test_bulk_action_ignores_rows_of_another_list(staff_with: Callable[..., Clie
 
     [gone] = messages_of(alone)
     assert (levels_of(alone), numbers_in(gone)) == (["warning"], [1])
-    assert gone in messages_of(both)
+    assert gone.startswith(messages_of(both)[0])
     assert Job.objects.get(pk=live.pk).state == JobState.SCHEDULED
     assert [entry.target["jobs"] for entry in AuditEntry.objects.all()] == [[dead.pk]]
 

@@ -70,7 +70,7 @@ class Race(NamedTuple):
     """What happens to an object between its confirmation and the submit.
 
     Attributes:
-        spares: If true, the action proceeds and leaves the job that ``change`` returns alone. Otherwise it does nothing.
+        spares: Whether the action proceeds, without the job that ``change`` returns. Otherwise it does nothing.
     """
 
     change: Any
@@ -223,7 +223,7 @@ def test_action_on_several_jobs(address, how):
     page = form.submit(browser)
 
     assert (page.status_code, page.redirect_chain) == (200, [(url, 302)])
-    reported = {level: numbers_in(str(text))[0] for level, text in zip(levels_of(page), page.context["messages"])}
+    reported = {each.level_tag: numbers_in(str(each))[0] for each in page.context["messages"]}
     assert reported == {"success": 2, "warning": 1}
     assert AuditEntry.objects.get().target["jobs"] == [each.pk for each in others]
 
@@ -293,5 +293,5 @@ def test_no_extreme_value_causes_a_server_error(address, settings):
     for values in tries:
         with transaction.atomic():
             cleared = {"delay": ""} if "run_at" in values else {}
-            assert browser.post(form.url, form.values | cleared | values).status_code in {200, 302}, values
+            assert form.submit(browser, **cleared, **values).status_code == 200, values
             transaction.set_rollback(True)

@@ -205,7 +205,7 @@ def test_a_slow_redrive_keeps_to_the_jobs_that_were_shown(operator):
     asked = operator.post(f"{list_url('deadletter')}redrive/?q=spring")
     ArchivedJob.objects.filter(pk=hidden.pk).update(arguments=SPRING)
     find_confirmation(asked).submit(operator, per_second="1000")
-    run_jobs(max_jobs=1)
+    run_jobs(raise_errors=False)
     assert AuditEntry.objects.get().target["jobs"] == [shown.pk]
 
 

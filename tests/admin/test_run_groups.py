@@ -151,17 +151,16 @@ def test_job_lists_filter_by_group_without_a_scan_window(operator: Client, group
 
 
 @pytest.mark.parametrize("query", ["run_group={}", "run_group={}&state=0"])
-def test_action_on_all_matches_rejects_the_run_group_filter(operator: Client, group, query):
-    factories.JobFactory(run_group=group)
+def test_action_on_all_matches_keeps_to_the_run_group(operator: Client, group, query):
+    member = factories.JobFactory(run_group=group)
     non_member = factories.JobFactory()
     address = f"{list_url('job')}cancel/?{query.format(group.pk)}"
 
-    page = operator.post(address, {"confirmed": "1", "reason": "wrong"}, follow=True).content.decode()
+    operator.post(address, {"confirmed": "1", "reason": "wrong"})
 
-    assert "group" in notices_in(page, "error")[0]
     assert Job.objects.filter(pk=non_member.pk).exists()
-    assert not AuditEntry.objects.exists()
-    assert "pgb-menu" not in read(operator, f"{list_url('job')}?{query.format(group.pk)}")
+    assert member.pk in AuditEntry.objects.get().target["jobs"]
+    assert "pgb-menu" in read(operator, f"{list_url('job')}?{query.format(group.pk)}")
 
 
 def test_job_page_shows_dependencies_and_dependents(operator: Client, group):

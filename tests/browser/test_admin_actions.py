@@ -46,7 +46,11 @@ def test_a_queue_is_paused_with_a_reason_and_resumed(page: Page):
 
     queue.refresh_from_db()
     assert (queue.paused_by, queue.pause_reason) == ("root", "the bank is down")
+    page.go_back()  # To the page that had the button, without asking to resubmit a form.
+    expect(page).to_have_url(re.compile(rf"/queue/{queue.pk}/change/$"))
+    page.reload()
     press(page, "resume")
+    confirm(page)
     expect(page.locator("form[action*='/pause/']")).to_be_visible()
     expect(page.locator("form[action*='/resume/']")).to_have_count(0)
     expect_message(page, "mail")

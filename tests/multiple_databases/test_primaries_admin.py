@@ -9,9 +9,10 @@ from django.core.management import call_command
 from django.db import connections
 from django.test.utils import CaptureQueriesContext
 
-from django_pgbroker import create_schedule, run_group
+from django_pgbroker import JobFilter, cancel_jobs, create_schedule, run_group
 from django_pgbroker.admin import jobs_link
 from django_pgbroker.models import ArchivedJob, Job, Queue
+from tests.admin.forms import find_confirmation
 from tests.multiple_databases.conftest import MAPPED
 from tests.multiple_databases.test_primaries_commands import ALIASES, outage, report, stored
 
@@ -152,3 +153,12 @@ def test_the_tenants_page_counts_the_selected_database(admin_client, report):
 
     assert waiting("tenant/@jobs/") == {"acme": 1, "default": 0}
     assert not any(waiting("tenant/").values())
+
+
+def test_confirmation_of_a_search_acts_in_its_database(admin_client, report):
+    shown = report.enqueue()
+    asked = admin_client.post(f"{ROOT}job/@jobs/cancel/?q=report")
+    newer = report.enqueue()
+    find_confirmation(asked).submit(admin_client, reason="test")
+    assert [job.pk for job in ArchivedJob.objects.using("jobs")] == [shown.id]
+    assert cancel_jobs(JobFilter(search="report"), actor="ada").ids == (newer.id,)

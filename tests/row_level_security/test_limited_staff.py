@@ -18,6 +18,7 @@ from django_pgbroker.admin.actions.buttons import TOKEN
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.testing import run_jobs
 from tests import factories
+from tests.admin.forms import find_confirmation
 from tests.admin.pages import detail_url, list_url
 from tests.known_bugs.test_unsafe_names import HOSTILE
 from tests.maintenance.waiting import wait_until
@@ -281,3 +282,20 @@ def test_the_history_forecast_needs_all_tenants(roles, data):
         responses = [each.get(HOME, headers={"X-Pgbroker-History": "1"}) for each in (limited, root)]
     assert [each.status_code for each in responses] == [403, 200]
     assert responses[1].context["forecast"].observed_seconds
+
+
+@pytest.mark.parametrize("search", ["owner=acme", "tag:shared", "error:bill", "work"])
+def test_action_on_a_search_keeps_to_their_tenants(data, roles, search):
+    client = staff("acme")
+    with all_tenants():
+        models.ArchivedJob.objects.filter(state=JobState.COMPLETED).update(state=JobState.EXPIRED)
+    state = JobState.EXPIRED if search == "tag:shared" else JobState.DEAD
+    with roles.login("operator"):
+        asked = client.post(f"{list_url('archivedjob')}redrive/?q={search}&state={state.value}")
+        find_confirmation(asked).submit(client, per_second="1000")
+    with roles.login("worker"):
+        run_jobs(raise_errors=False)
+
+    entry = models.AuditEntry.objects.get(action="job.redrive")
+    assert mentions(asked.context["title"], 1)
+    assert (entry.count, entry.tenant.name) == (1, "acme")

@@ -4,10 +4,12 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 
 import pytest
+from django.contrib.auth import get_user_model
 from django.db import connection, transaction
+from django.test import Client
 from django.utils import timezone
 
-from django_pgbroker import BrokerDatabaseError
+from django_pgbroker import BrokerDatabaseError, JobFilter
 from django_pgbroker.domain.action_report import RefusalKind
 from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.domain.states import JobState, Outcome
@@ -17,6 +19,9 @@ from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.claim import claim_one_job
 from django_pgbroker.store.leases import renew_leases
+from tests.admin.forms import find_confirmation
+from tests.admin.pages import levels_of, list_url
+from tests.factories import JobFactory, QueueFactory
 from tests.maintenance.connections import other_gateway, rows
 from tests.maintenance.waiting import wait_until
 from tests.operations.job_actions.cases import ACTION_CASES, make_job, state_of
@@ -217,3 +222,44 @@ def test_lease_renewal_skips_job_locked_by_action_and_renews_others(broker_datab
         assert not renew_leases(other_gateway, claims, {job_id, other}, 3600.0).stale
     far = timezone.now() + timedelta(minutes=30)
     assert [job.lease_expires_at > far for job in Job.objects.order_by("id")] == [False, True]
+
+
+def race(other_gateway, rows, statement, call):
+    """Return the result of a call that has to wait for a statement of another transaction."""
+
+    def call_and_close():
+        try:
+            return call()
+        finally:
+            connection.close()
+
+    waiting = "select count(*) from pg_stat_activity where wait_event_type = 'Lock' and datname = current_database()"
+    with ThreadPoolExecutor(1) as pool:
+        with other_gateway.transaction():
+            other_gateway.connection.execute(statement, prepare=False)
+            future = pool.submit(call_and_close)
+            wait_until(lambda: future.done() or rows.one(waiting), "the action waits")
+        return future.result(timeout=60)
+
+
+def test_search_skips_a_job_that_is_edited_while_the_action_waits(broker_database, other_gateway, rows, monkeypatch):
+    monkeypatch.setattr("django_pgbroker.operations.actions.job_batch._LOCK_TIMEOUT_MILLISECONDS", 60_000)
+    edited, other = (JobFactory(payload__arguments={"campaign": "spring"}).pk for _ in range(2))
+    edit = (
+        f"select from pgbroker.job where id = {edited} for no key update;"
+        f"update pgbroker.job_payload set arguments = '{{}}' where job_id = {edited}"
+    )
+    report = race(other_gateway, rows, edit, lambda: cancel_jobs(JobFilter(search="campaign=spring"), actor="ada"))
+    assert (report.ids, report.refused) == ((other,), 0)
+
+
+def test_admin_keeps_a_pause_that_is_committed_while_it_resumes(broker_database, other_gateway, rows, monkeypatch):
+    monkeypatch.setattr("django_pgbroker.operations.databases._REQUEST_LOCK_TIMEOUT_MILLISECONDS", 60_000)
+    queue, browser = QueueFactory(name="mail", paused_at=timezone.now(), paused_by="ada"), Client()
+    browser.force_login(get_user_model().objects.create_superuser("root"))
+    form = find_confirmation(browser.post(f"{list_url('queue')}{queue.pk}/resume/"))
+
+    page = race(other_gateway, rows, "update pgbroker.queue set paused_by = 'bob'", lambda: form.submit(browser))
+
+    queue.refresh_from_db()
+    assert (levels_of(page), queue.paused_by) == (["error"], "bob")
