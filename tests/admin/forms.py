@@ -56,5 +56,5 @@ def find_button(page, url):
 
 def find_confirmation(page):
     """Return the form of a confirmation page, ready to be confirmed."""
-    [form] = [form for form in read_forms(page) if "_submission" in form.values]
+    [form] = [form for form in read_forms(page) if form.url.startswith(page.request["PATH_INFO"])]
     return Form(form.url, form.values | {"confirmed": "1"})

@@ -261,11 +261,10 @@ def test_control_commands_are_stored_for_the_worker(operator: Client):
     assert "/stop/" in page
 
 
-def test_control_command_for_a_stopped_worker_is_a_form_error(operator: Client):
+def test_control_command_for_a_stopped_worker_is_refused(operator: Client):
     worker = factories.WorkerFactory(stopped_at=timezone.now())
-    page = operator.post(action_url("worker", worker, "drain"), {"confirmed": "1"})
-    assert page.status_code == 200
-    assert worker.name in page.context["form"].non_field_errors()[0]
+    page = operator.post(action_url("worker", worker, "drain"), {"confirmed": "1"}, follow=True)
+    assert (levels_of(page), worker.name in messages_of(page)[0]) == (["error"], True)
     assert Worker.objects.get().drain_requested_at is None
 
 

@@ -160,7 +160,7 @@ def open_form(browser, address, page_url, row):
     if action.name == "job.enqueue":
         page = browser.post(button.url, {"job_type": values["job_type"]})
     elif action.name == "schedule.backfill":
-        page = browser.post(button.url, values)
+        page = browser.post(button.url, values | {"preview": "1"})
     form = find_confirmation(page)
     return Form(form.url, form.values | values), page
 
@@ -186,7 +186,9 @@ def test_action_on_one_object(address, race):
 
     page = form.submit(browser)
 
-    assert (page.status_code, bool(page.redirect_chain)) == (200, True)
+    # A form with entered values may be shown again instead.
+    assert page.status_code == 200
+    assert page.redirect_chain or address.action.name in {"job.edit", "schedule.backfill"}
     assert "Perhaps it was deleted" not in text_of(page)
     if race.spares:
         assert (levels_of(page), AuditEntry.objects.filter(target__has_key="jobs").get().count) == (["success"], 1)

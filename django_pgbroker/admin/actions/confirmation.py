@@ -22,7 +22,14 @@ from django_pgbroker.admin.display import link
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.action_report import ActionReport, RefusalKind
 from django_pgbroker.domain.action_types import Action
-from django_pgbroker.domain.errors import ActionRefused, GroupNotFound, NotPermitted, PgbrokerError, ScheduleNotFound
+from django_pgbroker.domain.errors import (
+    ActionRefused,
+    GroupNotFound,
+    NotPermitted,
+    PgbrokerError,
+    ScheduleNotFound,
+    WorkerNotFound,
+)
 from django_pgbroker.models import Job, RunGroup
 from django_pgbroker.operations.actions.job_matcher import Preview
 from django_pgbroker.operations.actions.results import ResultText, apply_to_each, load_function
@@ -38,7 +45,8 @@ CONFIRMED = "confirmed"
 #: A longer button label is replaced by the action's name.
 _MAX_BUTTON_LENGTH = 32
 
-_FINAL_ERRORS = (Outdated, ActionRefused, GroupNotFound, ScheduleNotFound)
+#: These are about the object, so other values in the form wouldn't help.
+_FINAL_ERRORS = (Outdated, ActionRefused, GroupNotFound, ScheduleNotFound, WorkerNotFound)
 
 TEMPLATE = "django_pgbroker/admin/confirmation.html"
 
@@ -97,8 +105,7 @@ def confirm_or_perform(model_admin: Any, request: HttpRequest, action: Action, s
     except NotPermitted as error:
         raise PermissionDenied(str(error)) from error
     except PgbrokerError as error:
-        # Only an error that other values could avoid leads back to the form.
-        if CONFIRMED in request.POST and not isinstance(error, _FINAL_ERRORS):
+        if CONFIRMED in request.POST and (selection.target is None or not isinstance(error, _FINAL_ERRORS)):
             form.add_error(None, str(error))
             return _render_confirmation(model_admin, request, action, selection, form)
         model_admin.message_user(request, str(error), messages.ERROR)
