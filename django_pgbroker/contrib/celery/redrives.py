@@ -5,9 +5,9 @@ from contextlib import suppress
 from typing import Any
 
 from celery.states import READY_STATES
-from django.apps import apps
 from django.db import transaction
 from django.db.models import F
+from django.utils.module_loading import import_string
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
@@ -71,7 +71,7 @@ def _rejoin_chord(backend: Any, request: Any) -> None:
     """``django-db`` would count a member twice, so the chord would stop waiting too early and never get a result."""
     is_django_db = any(each.__module__ == "django_celery_results.backends.database" for each in type(backend).__mro__)
     if is_django_db and request.group and backend.get_task_meta(request.id, cache=False)["status"] in READY_STATES:
-        counters = apps.get_model("django_celery_results", "ChordCounter").objects.filter(group_id=request.group)
+        counters = import_string("django_celery_results.models.ChordCounter").objects.filter(group_id=request.group)
         counters.update(count=F("count") + 1)
 
 

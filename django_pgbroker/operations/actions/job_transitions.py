@@ -137,7 +137,8 @@ def _redrive(gateway: CallerGateway, jobs: Sequence[LockedJob], options: Options
     keep_attempts, force = bool(options.get("keep_attempts")), bool(options.get("force"))
     handled = lock_handled_failures(gateway, [job.id for job in jobs])
     refused = {} if force else dict(handled.refused)
-    for _, reasons in redrive_requested.send(None, jobs=jobs, using=gateway.alias):
+    replies: list[Any] = redrive_requested.send(None, jobs=jobs, using=gateway.alias)
+    for _, reasons in replies:
         refused |= reasons
     jobs = [job for job in jobs if job.id not in refused]
     keys = RedriveKeys(gateway, jobs)

@@ -58,9 +58,8 @@ class ArgumentsMatch(Func):
         self._template = _MATCH.replace("{closer_look}", _UNDER_KEY if term.key else _ANYWHERE)
         for name, sql in {"is_task": task_search.IS_TASK, "task": task_search.MATCH, "other": _OTHER}.items():
             self._template = self._template.replace(f"{{{name}}}", sql)
-        self._values = {"path": term.json_path, "name": NAME_PATTERN, "label": LABEL_PATTERN} | task_search.list_values(
-            term
-        )
+        self._values = task_search.list_values(term)
+        self._values |= {"path": term.json_path, "name": NAME_PATTERN, "label": LABEL_PATTERN}
 
     def as_sql(self, compiler: Any, connection: Any, *args: Any, **options: Any) -> Any:
         parts = {name: ("%s::text", [value]) for name, value in self._values.items()}
