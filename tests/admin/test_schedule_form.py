@@ -226,6 +226,11 @@ def test_arguments_are_converted_only_if_one_is_edited(operator: Client):
         schedule = make(job="shop.export", arguments={"day": "2026-01-31", "columns": ["a"], "is_full": False})
         values = open_edit_form(operator, schedule)
         assert levels_of(save(operator, schedule, values)) == ["warning"]
+        older = make("older", job="shop.export", arguments=schedule.definition["arguments"])
+        incomplete = older.definition | {"arguments": {"day": "2026-01-31", "columns": []}}
+        Schedule.objects.filter(pk=older.pk).update(definition=incomplete)
+        save(operator, older, open_edit_form(operator, older))
+        assert Schedule.objects.get(pk=older.pk).definition == incomplete
         save(operator, schedule, values | {"argument.is_full": "on", "argument.day": '"2026-02-01"'})
         edited = open_edit_form(operator, schedule)
     finally:
