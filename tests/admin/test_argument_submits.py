@@ -25,7 +25,7 @@ def handler(  # noqa: PLR0917
 
 @pytest.fixture
 def pk(app):
-    return broker.job("shop.pack")(handler).enqueue(count=2).id
+    return broker.job("shop.pack")(handler).enqueue(count=2, data={"second": 1, "a": 2}).id
 
 
 def change_during_submit(monkeypatch, function, change, *, is_before):
