@@ -25,8 +25,9 @@ def in_india(settings: Any) -> None:
 @pytest.mark.usefixtures("in_india")
 def test_no_page_shows_a_time_in_utc(operator: Client):
     for model in MODELS:
+        own_zone = {"CET"} if model == "schedule" else set()
         pages = text_of(operator, url_of(model, make_row(model))) + text_of(operator, list_url(model))
-        assert set(re.findall(r"\d\d:\d\d ([A-Z]{3})\b", pages)) <= {"IST"}, model
+        assert set(re.findall(r"\d\d:\d\d ([A-Z]{3})\b", pages)) <= {"IST", *own_zone}, model
 
 
 @pytest.mark.parametrize("source", ["setting", "without USE_TZ", "activated"])
@@ -63,5 +64,5 @@ def test_a_schedule_adds_its_own_time_zone_only_where_it_differs(operator: Clien
 
 def test_a_time_that_the_current_time_zone_cannot_show_stays_in_utc(operator: Client, settings: Any):
     settings.TIME_ZONE = "America/New_York"
-    job = factories.JobFactory(run_at=datetime(1, 1, 1, tzinfo=UTC))
+    job = factories.JobFactory(created_at=datetime(1, 1, 1, tzinfo=UTC))
     assert "1-01-01 00:00:00 UTC" in text_of(operator, detail_url("job", job.pk))
