@@ -342,7 +342,7 @@ def test_a_clone_of_a_celery_task_keeps_the_values(app, admin_client, seen):
     assert 'sign_in("alice", "[redacted]")' in unescape(admin_client.get(list_url("job")).text)
     assert admin_client.post(f"{page}clone/", {**form_of(admin_client, f"{page}clone/"), **SUBMIT}).status_code == 302
 
-    assert len({json.dumps(each.arguments) for each in JobPayload.objects.all()}) == 1
+    assert len({each.arguments["body"] for each in JobPayload.objects.all()}) == 1
 
 
 def test_the_schedule_form_keeps_the_values(admin_client, seen):

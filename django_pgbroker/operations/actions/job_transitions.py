@@ -13,7 +13,7 @@ from django_pgbroker.domain.credentials import has_redacted
 from django_pgbroker.domain.internal_headers import SEQUENCE_HEADER
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.typed.serialization import drop_order, without_order
+from django_pgbroker.domain.typed.serialization import drop_order
 from django_pgbroker.operations.actions.unique_keys import (
     RedriveKeys,
     describe_held_key,
@@ -217,7 +217,7 @@ def _edit(gateway: CallerGateway, jobs: Sequence[LockedJob], options: Options, a
     stored = store.find_job_to_clone(gateway, job, get_settings().default_timeout_seconds)
     if stored is None:
         return BatchResult([], {}, unchanged="payload no longer exists")
-    if "replaces" in options and without_order(json.loads(stored.arguments)) != options["replaces"]:
+    if "replaces" in options and drop_order(json.loads(stored.arguments)) != options["replaces"]:
         return BatchResult([], {}, unchanged="its arguments have changed since they were read")
     if reason := _check_version(declared, stored):
         return BatchResult([], {}, unchanged=reason)
