@@ -6,7 +6,7 @@ import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
-from django_pgbroker import JobFilter
+from django_pgbroker import JobFilter, cancel_jobs, redrive_jobs
 from django_pgbroker.admin.job_list import changelist
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.operations.queries import job_finder, job_list
@@ -138,3 +138,18 @@ def test_the_command_searches_everything_in_bounded_queries(jobs, statistics):
             assert len(search_jobs(JobFilter(search=text)).rows) == count, text
         for query in {each["sql"] for each in captured[:3] + captured[-4:]}:
             assert count_rows(query) <= 60_000, query
+
+
+@pytest.mark.parametrize("statistics", STATISTICS)
+def test_an_action_reads_each_job_about_once(jobs, statistics):
+    set_statistics(statistics)
+    for function, conditions, count in (
+        (cancel_jobs, {"search": "order_id=100001"}, 1),
+        (cancel_jobs, {"search": "tag:order:20001"}, 1),
+        (cancel_jobs, {"queue": "rare"}, 2),
+        (redrive_jobs, {"search": "order_id=2"}, 1),
+        (redrive_jobs, {"states": ["cancelled"]}, 4),
+    ):
+        before = total_rows_read()
+        assert function(JobFilter(**conditions), actor="ada", in_background=False).changed == count, conditions
+        assert total_rows_read() - before <= 260_000, conditions
