@@ -37,6 +37,7 @@ from django_pgbroker.models import ArchivedJob, Job, Worker
 from django_pgbroker.models.managers import Left
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.presenters.text import describe_job, format_amount, job_label
+from django_pgbroker.presenters.values import job_badge
 from django_pgbroker.runtime.encryption import find_sensitive
 
 
@@ -134,7 +135,7 @@ class BaseJobAdmin(JobDetailAdmin):
 
     @admin.display(description=gettext_lazy("state"))
     def state_badge(self, job: Any) -> SafeString:
-        return badge("prefetched" if getattr(job, "is_prefetched", False) else JobState(job.state).label)
+        return badge(*job_badge(job))
 
     @admin.display(description=gettext_lazy("attempts"))
     def attempts(self, job: Any) -> str:

@@ -41,7 +41,7 @@ class QueueCells:
             return format_html('<a href="{}">{}</a>', url, _("in “%(database)s”") % {"database": alias})
         # The broker may have tasks although there are no jobs.
         label = "no_worker" if self.on_broker and self.status.label == "unused" else self.status.label
-        status = badge(label, {"no_worker": "failed", "paused_on_workers": "paused"}.get(label, ""))
+        status = badge(label.removesuffix("_on_workers"), "failed" if label == "no_worker" else "")
         place = self.on_broker and _("tasks on %(broker)s") % {"broker": self.on_broker.broker}
         remarks = under(self._link_pausing_workers(), place)
         return format_html("{} {}", status, remarks) if remarks else status

@@ -27,7 +27,6 @@ _LABELS = {
     "stopped": pgettext_lazy("state", "stopped"),
     "active": pgettext_lazy("state", "active"),
     "paused": pgettext_lazy("state", "paused"),
-    "paused_on_workers": pgettext_lazy("state", "paused on its workers"),
     "no_worker": pgettext_lazy("state", "no worker"),
     "unused": pgettext_lazy("state", "unused"),
     "held_by_breaker": pgettext_lazy("state", "held by breaker"),

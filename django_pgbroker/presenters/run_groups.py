@@ -88,9 +88,16 @@ def _count_open_in_nested(detail: GroupDetail) -> int:
     return max(detail.overview.counts.open - sum(detail.open_by_state.values()), 0)
 
 
+def _link_members(group: Any, state: JobState, count: int) -> ListLink:
+    return ListLink("job", {"run_group": group.pk, "state": state.value}, format_count(count), str(count))
+
+
 def _fields(detail: GroupDetail) -> list[Field]:
     overview, group = detail.overview, detail.overview.group
-    own = [Joined(" ", [count, Badge(state.label)]) for state, count in detail.open_by_state.items()]
+    own = [
+        Joined(" ", [_link_members(group, state, count), Badge(state.label)])
+        for state, count in detail.open_by_state.items()
+    ]
     nested = _count_open_in_nested(detail)
     counts = joined(", ", [*own, _("%(count)s in nested groups") % {"count": format_count(nested)} if nested else ""])
     bound = "" if detail.is_open_exact else _("(of the first %(total)s)") % {"total": format_count(MAX_COUNTED)}

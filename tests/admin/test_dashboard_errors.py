@@ -164,3 +164,8 @@ def test_retries_are_found_among_more_jobs_than_are_checked(operator, retrying_i
 
     assert len(errors(operator)) == 1
     assert strip_tags(facts_of_error(operator)[0]).endswith("+")
+
+
+def test_the_list_links_its_count_to_the_dead_letters(operator, dead_ids):
+    link = f'href="{list_url("deadletter")}?fingerprint={ErrorGroup.objects.get().pk:016x}"'
+    assert link in operator.get(list_url("errorgroup")).text

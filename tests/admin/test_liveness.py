@@ -103,6 +103,7 @@ def test_the_job_page_shows_that_the_job_awaits_recovery(operator, orphan):
     page = operator.get(detail_url("job", orphan.pk)).text
 
     assert "awaiting recovery" in page
+    assert "awaiting recovery" in operator.get(list_url("job")).text
     assert "Lease age" not in page
     assert "/stack/" not in page
     assert read_job(orphan.pk).wait_causes == (WaitCause.LEASE_EXPIRED,)

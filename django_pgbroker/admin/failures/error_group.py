@@ -28,7 +28,7 @@ from django_pgbroker.domain.validation import read_fingerprint, write_fingerprin
 from django_pgbroker.models import ErrorGroup, ErrorGroupMember
 from django_pgbroker.models.managers import ArchivedJobQuerySet, Left
 from django_pgbroker.presenters.text import format_count
-from django_pgbroker.presenters.values import Section
+from django_pgbroker.presenters.values import ListLink, Section
 
 #: The number of error groups that the dead letter filter offers. Others still work in a link.
 _MAX_CHOICES = 20
@@ -199,7 +199,8 @@ class ErrorGroupAdmin(ActionAdmin):
 
     @admin.display(description=gettext_lazy("dead letters"))
     def dead(self, group: ErrorGroup) -> str:
-        return format_count(group.dead_count)
+        filters = {"fingerprint": write_fingerprint(group.fingerprint)}
+        return self.html(group, group.dead_count and ListLink("deadletter", filters, format_count(group.dead_count)))
 
     @admin.display(description=gettext_lazy("last seen"))
     def last_seen(self, group: Any) -> SafeString | str:
