@@ -153,6 +153,7 @@ def test_an_action_covers_the_listed_jobs(operator, case, make):
 
     assert sorted(job.pk for job in page.context["cl"].result_list) == expected
     assert sorted(job["id"] for job in run_command("pgbroker_jobs", "list", *options)["jobs"]) == expected
+    assert "All matching jobs" in page.text
     assert numbers_in(asked.context["title"])[0] == len(expected)
     assert changed_by(confirm) == expected
     assert changed_by(lambda: run_command(*command, *options, "--yes")) == expected
