@@ -133,19 +133,6 @@ class RunGroupFilter(LinkedFilter):
         return in_group(queryset, int(selected))
 
 
-class StoppedFilter(SimpleListFilter):
-    """Separates running workers from stopped and lost ones."""
-
-    title = gettext_lazy("status")
-    parameter_name = "stopped"
-
-    def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        return [("0", _("running")), ("1", _("stopped or lost"))]
-
-    def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
-        return queryset if self.value() is None else queryset.filter(stopped_at__isnull=self.value() != "1")
-
-
 class BooleanFilter(SimpleListFilter):
     """Selects the rows that match ``condition``, or those that don't. ``labels`` names the two choices."""
 

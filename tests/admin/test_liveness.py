@@ -6,7 +6,14 @@ import pytest
 from django.utils import timezone
 from django.utils.html import strip_tags
 
-from django_pgbroker import drain_worker, pause_queue_on_worker, resize_worker, resume_queue_on_worker, stop_worker
+from django_pgbroker import (
+    drain_worker,
+    pause_queue_on_worker,
+    redrive_jobs,
+    resize_worker,
+    resume_queue_on_worker,
+    stop_worker,
+)
 from django_pgbroker.domain.errors import WorkerNotFound
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.worker_status import name_abandoned
@@ -104,6 +111,7 @@ def test_the_job_page_shows_that_the_job_awaits_recovery(operator, orphan):
 
     assert "awaiting recovery" in page
     assert "awaiting recovery" in operator.get(list_url("job")).text
+    assert "awaiting recovery" in run("pgbroker_jobs", "list").out
     assert "Lease age" not in page
     assert "/stack/" not in page
     assert read_job(orphan.pk).wait_causes == (WaitCause.LEASE_EXPIRED,)
@@ -126,3 +134,12 @@ def test_the_job_page_shows_an_abandoned_handler_until_it_or_its_worker_ends(ope
     Worker.objects.update(**change)
 
     assert "is still running" not in operator.get(address).text
+
+
+def test_a_job_is_only_redriven_after_its_abandoned_handler_has_ended(abandoned):
+    [refusal] = redrive_jobs([abandoned.job_id], actor="ada", force=True).refusals
+    assert abandoned.worker.name in refusal.reason
+
+    Worker.objects.update(full_executors=[])
+
+    assert redrive_jobs([abandoned.job_id], actor="ada").changed == 1

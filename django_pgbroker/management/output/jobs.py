@@ -34,7 +34,7 @@ def live_row(job: Job) -> tuple[str, ...]:
     """Return the cells for ``LIVE_COLUMNS``."""
     return (
         str(job.pk),
-        describe_state(job),
+        "awaiting recovery" if getattr(job, "awaits_recovery", False) else describe_state(job),
         job.job_type.name,
         job.queue.name,
         job.tenant.name,

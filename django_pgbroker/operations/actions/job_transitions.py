@@ -42,6 +42,7 @@ from django_pgbroker.store import job_changes as store
 from django_pgbroker.store.enqueue import write_json
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.job_locks import LockedJob
+from django_pgbroker.store.live_workers import find_abandoned_handlers
 from django_pgbroker.store.personal_data.holds import lock_holds
 from django_pgbroker.store.progress import find_steps
 from django_pgbroker.store.workflows.dependents import update_dependents
@@ -132,7 +133,8 @@ def _retry(gateway: CallerGateway, jobs: Sequence[LockedJob], _options: Options,
 def _redrive(gateway: CallerGateway, jobs: Sequence[LockedJob], options: Options, _actor: Actor) -> BatchResult:
     """Restore the jobs and the dependents they cancelled.
 
-    Skip jobs whose dependencies can never be met, and without ``force`` those whose failure has been handled.
+    Skip jobs whose handler still runs or whose dependencies can never be met, and without ``force`` those whose failure
+    has been handled.
     """
     keep_attempts, force = bool(options.get("keep_attempts")), bool(options.get("force"))
     handled = lock_handled_failures(gateway, [job.id for job in jobs])
@@ -140,6 +142,10 @@ def _redrive(gateway: CallerGateway, jobs: Sequence[LockedJob], options: Options
     replies: list[Any] = redrive_requested.send(None, jobs=jobs, using=gateway.alias)
     for _, reasons in replies:
         refused |= reasons
+    refused |= {
+        each.job_id: f"still running on worker {each.worker_id} ({each.worker}), wait for it or stop that worker"
+        for each in find_abandoned_handlers(gateway, [job.id for job in jobs])
+    }
     jobs = [job for job in jobs if job.id not in refused]
     keys = RedriveKeys(gateway, jobs)
     ids = [job.id for job in jobs if job.id not in keys.refused]

@@ -16,6 +16,7 @@ from django_pgbroker.domain.validation import read_fingerprint
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobType
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.index_scan import without_sorting
+from django_pgbroker.models.jobs import AWAITS_RECOVERY
 from django_pgbroker.models.managers import ArchivedJobQuerySet, Left, in_group, of_type
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page, read_page
@@ -133,7 +134,7 @@ def check_applies_to_live(job_filter: JobFilter) -> None:
 def _list_live(job_filter: JobFilter, database: str, before: int | None, limit: int, group: int | str | None) -> Page:
     check_applies_to_live(job_filter)
     all_jobs = Job.objects.using(database)
-    jobs = all_jobs.with_names().prefetch_related("worker").annotate(read_at=Clock())
+    jobs = all_jobs.with_names().prefetch_related("worker").annotate(read_at=Clock(), awaits_recovery=AWAITS_RECOVERY)
     states = job_filter.chosen_states
     if states:
         jobs = jobs.filter(state__in=states) if len(states) > 1 else jobs.filter(state=min(states))
