@@ -124,7 +124,8 @@ NOT_PROSE = {
     " --database {}", "Location", "Could not query the database {}: {}",
     "Reading from the primary because the replica {} failed: {}",
     "Allow", "Any", "archived job", "dead letter", "not sent", "day of month", "day of week", "root cause",
-    "manage.py pgbroker_groups graph '#{}'", "manage.py {}", "pgbroker_workers list%(database)s",
+    "manage.py pgbroker_groups graph '#{}'", "manage.py {}", "manage.py {}{}",
+    "pgbroker_workers list%(database)s",
     "pgbroker_queues resume %(queue)s%(database)s", "pgbroker_breakers list%(database)s",
 }  # fmt: skip
 

@@ -101,6 +101,7 @@ def filled(request, rows):
         " heartbeat_seconds, heartbeat_at) select 'w', 'h', 1, '1', '{}', array_agg(id), 1, 12, now()"
         " from pgbroker.job_type"
     )
+    rows.run("insert into pgbroker.stat_minute values (date_trunc('minute', now()), 1, 1, 1, 1, 0, 0, 1, 0, 0)")
     STATISTICS[request.param]()
     return rows
 
