@@ -319,3 +319,17 @@ def test_the_history_forecast_needs_the_permission_to_view_history(staff_with):
     headers = {"X-Pgbroker-History": "1"}
     assert b"&lt;b&gt;shop.echo" in staff_with("view_archivedjob").get(URL, headers=headers).content
     assert staff_with("view_queue").get(URL, headers=headers).status_code == 403
+
+
+@pytest.mark.parametrize(("is_celery", "program"), [(True, "celery -A"), (False, "manage.py pgbroker_worker")])
+def test_advice_names_the_kind_of_worker_that_ran_last(operator, is_celery, program):
+    factories.JobFactory(queue__name="mail")
+    factories.WorkerFactory(queues={"mail": 1}, is_celery=is_celery, stopped_at=timezone.now())
+    [command] = re.findall(r"<code>(.*?worker.*?)</code>", operator.get("/admin/django_pgbroker/").text)
+    assert command.startswith(program)
+
+
+def test_an_overdue_schedule_names_its_tenant(operator):
+    due = timezone.now() - timedelta(hours=1)
+    factories.ScheduleFactory(tenant__name="acme", next_run_at=due, wake_at=due)
+    assert "tenant acme" in operator.get("/admin/django_pgbroker/").text

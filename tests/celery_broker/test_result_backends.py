@@ -84,6 +84,12 @@ def test_a_cancelled_task_is_revoked_until_it_is_redriven(charge, has_retried):
     assert state_of(result) == "SUCCESS"
 
 
+def test_a_purged_task_is_revoked(charge):
+    result = charge.delay(1)
+    broker.purge_queue("default", actor="ops")
+    assert state_of(result) == "REVOKED"
+
+
 def test_a_task_that_celery_has_revoked_can_only_be_cloned(charge):
     result, other = charge.delay(1), charge.delay(2)
     result.revoke()

@@ -17,6 +17,7 @@ from django_pgbroker.domain.actions import (
     CLONE_JOB,
     EDIT_JOB,
     MOVE_JOB,
+    PURGE_QUEUE,
     REDRIVE_JOB,
     RETRY_JOB,
     SET_JOB_PRIORITY,
@@ -119,7 +120,7 @@ class JobChange:
         ]
         notify_each_on_commit(self.gateway, sorted(result.woken) if result.changed else ())
         notify_each_on_commit(self.gateway, map(cancel_payload, result.requested[:_MAX_NOTIFIED]))
-        if self.action == CANCEL_JOB and (ids := {*result.changed} - {*result.requested}):
+        if self.action in (CANCEL_JOB, PURGE_QUEUE) and (ids := {*result.changed} - {*result.requested}):
             waiting_jobs_cancelled.send(None, jobs=[job for job in eligible if job.id in ids], using=self.gateway.alias)
         return ActionReport(
             self.action.name,

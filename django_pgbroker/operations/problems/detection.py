@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
-from django.db.models import Model, Q, QuerySet
+from django.db.models import Model, OuterRef, Q, QuerySet, Subquery
 from django.utils.formats import number_format
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
@@ -16,9 +16,10 @@ from django.utils.translation import ngettext
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.failures.breakers import BreakerState
 from django_pgbroker.domain.formatting import counted, describe_seconds
+from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.validation import write_fingerprint
-from django_pgbroker.models import Breaker, ErrorGroup, Job, JobType, Queue, Schedule
+from django_pgbroker.models import Breaker, ErrorGroup, Job, JobType, Queue, Schedule, Tenant
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.index_scan import has_id
 from django_pgbroker.models.state_labels import state_label
@@ -212,13 +213,16 @@ def _describe_error(error: OpenError) -> Problem:
 
 def find_schedules(schedules: Rows, condition: Q) -> Rows:
     """Return the enabled schedules that match ``IS_LATE`` or ``IS_FAILING``, with the time as ``read_at``."""
-    found: Rows = schedules.filter(condition, is_enabled=True, removed_at__isnull=True).annotate(read_at=Clock())
+    found: Rows = schedules.filter(condition, is_enabled=True, removed_at__isnull=True).annotate(
+        read_at=Clock(),
+        tenant_name=Subquery(Tenant.objects.using(None).filter(pk=OuterRef("tenant_id")).values("name")),
+    )
     return found
 
 
 def _late_schedules(schedules: Rows) -> Iterator[Problem]:
     rows = find_schedules(schedules, IS_LATE | IS_FAILING).order_by("next_run_at", "pk")
-    columns = rows.values_list("pk", "name", "failures", "wake_at", "read_at", named=True)
+    columns = rows.values_list("pk", "name", "tenant_name", "failures", "wake_at", "read_at", named=True)
     return map(describe_schedule, columns[: SHOWN + 1])
 
 
@@ -229,7 +233,8 @@ def describe_schedule(row: Any) -> Problem:
         detail %= f"{row.failures:,}"
     else:
         detail = _("due %(duration)s ago") % {"duration": _between(row.wake_at, row.read_at)}
-    return descriptions.describe_late_schedule(row.name, row.pk).with_details(detail)
+    tenant = None if row.tenant_name == DEFAULT_TENANT else _("tenant %(name)s") % {"name": row.tenant_name}
+    return descriptions.describe_late_schedule(row.name, row.pk).with_details(tenant, detail)
 
 
 def encode_unserved_queue(queue: UnservedQueue) -> dict[str, Any]:

@@ -28,14 +28,21 @@ def is_run_by_celery(job: Any, worker: Worker | None = None) -> bool:
         return False
     if find_broker_queue(job.queue.name):
         return True
-    worker = worker or Worker.objects.using(job._state.db).filter(queues__has_key=job.queue.name).order_by("pk").last()
+    worker = worker or find_last_worker(job.queue, job._state.db)
     return worker is None or worker.is_celery
 
 
-def write_worker_command(queue: Queue) -> str:
+def find_last_worker(queue: Queue | None, using: str) -> Worker | None:
+    """Return the last worker that was started for a queue, or without one, for any."""
+    workers = Worker.objects.using(using).order_by("pk")
+    found: Worker | None = (workers.filter(queues__has_key=queue.name) if queue else workers).last()
+    return found
+
+
+def write_worker_command(queue: Queue | None) -> str:
     """Return the command that starts Celery's worker. It has the manual's ``proj`` if the app's module is unusual."""
     package = (settings.SETTINGS_MODULE or "").partition(".")[0]
     app = os.environ.get("CELERY_APP") or (package if f"{package}.celery" in sys.modules else "proj")
     default = get_settings().default_queue
-    name = {default: queue.celery_name, f"celery.{default}": default}.get(queue.name, queue.name)
+    name = queue and {default: queue.celery_name, f"celery.{default}": default}.get(queue.name, queue.name)
     return f"celery -A {quote(app)} worker" + (f" -Q {quote(name)}" if name else "")
