@@ -158,8 +158,8 @@ def _arguments_view(  # noqa: PLR0917
     is_outdated = action is EDIT_JOB and request.POST.get(STORED, stored_hash) != stored_hash
     if is_outdated:
         notice = _(
-            "The arguments were changed while you were editing them. Your changes were not saved. The form "
-            "now shows the current arguments."
+            "Nothing was changed, because the arguments were edited after you opened the form. It now shows the "
+            "current arguments."
         )
         model_admin.message_user(request, notice, messages.ERROR)
     if CONFIRMED not in request.POST or is_outdated:
@@ -262,7 +262,7 @@ def _stored_arguments(job: Any) -> tuple[dict[str, Any], int | None]:
 @sensitive_variables()
 def _reveal(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpResponse:
     if (job := model_admin.find_permitted(request, REVEAL_JOB, pk)) is None:
-        return HttpResponseRedirect(model_admin.page_url(pk))
+        return model_admin.report_missing(request, pk)
     form = ReasonForm(request.POST if CONFIRMED in request.POST else None, action=REVEAL_JOB)
     context = {"form": form, "submit": _("Reveal"), "back_url": model_admin.page_url(pk)}
     if form.is_valid():

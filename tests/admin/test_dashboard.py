@@ -160,7 +160,7 @@ def test_overdue_jobs_are_counted_and_listed(operator, staff_with):
     assert operator.get(href(problem.subject)).context["cl"].result_list == overdue[::-1]
     assert problem_links(staff_with("view_queue")) == []
     operator.post(f"{list_url('job')}cancel/?state=1&overdue=1", {"confirmed": "1", "reason": "stuck"})
-    assert not Job.objects.filter(cancel_requested_at__isnull=False).exists()
+    assert set(Job.objects.filter(cancel_requested_at__isnull=False)) == set(overdue)
 
 
 @pytest.mark.parametrize(
@@ -299,7 +299,7 @@ def test_pause_and_resume_return_to_the_dashboard(staff_with):
 
 def test_an_action_never_returns_to_another_site(operator):
     queue = factories.QueueFactory(paused_at=ago(hours=1))
-    response = operator.post(f"{list_url('queue')}{queue.pk}/resume/?next=//example.com/")
+    response = operator.post(f"{list_url('queue')}{queue.pk}/resume/?next=//example.com/", {"confirmed": "1"})
     assert response.url == detail_url("queue", queue.pk)
 
 

@@ -1,6 +1,6 @@
 """Format the problems at the top of the dashboard."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from django.utils.html import format_html_join
@@ -10,9 +10,9 @@ from django_pgbroker.admin.access import Viewer
 from django_pgbroker.admin.display import shorten
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.validation import write_fingerprint
-from django_pgbroker.models import DeadLetter, Job, Queue
+from django_pgbroker.models import DeadLetter, Job
 from django_pgbroker.operations.problems.descriptions import Problem, ProblemKind
-from django_pgbroker.operations.queries.celery_workers import find_last_worker, write_worker_command
+from django_pgbroker.operations.queries.celery_workers import write_celery_commands
 
 #: The text and colour of each kind's badge.
 _BADGES = {
@@ -43,23 +43,21 @@ class Row(NamedTuple):
     command: str
 
 
-def format_problem(viewer: Viewer, problem: Problem) -> Row:
+def format_problems(viewer: Viewer, problems: Sequence[Problem]) -> list[Row]:
+    celery = write_celery_commands([each.sentence.pk for each in problems if each.kind is ProblemKind.NO_WORKER])
+    return [_format_problem(viewer, each, celery.get(each.sentence.pk)) for each in problems]
+
+
+def _format_problem(viewer: Viewer, problem: Problem, celery_command: str | None) -> Row:
+    command = celery_command or f"manage.py {problem.command_in(current_database())}"
     (label, tone), sentence = _BADGES[problem.kind], problem.sentence
     return Row(
         str(label),
         tone,
         viewer.link(shorten(sentence.text, 300), sentence.model, sentence.pk, **sentence.filters),
         format_html_join(" · ", "{}", zip(_list_details(viewer, problem))),
-        _write_command(problem) if problem.kind is ProblemKind.NO_WORKER else "",
+        command if problem.kind is ProblemKind.NO_WORKER else "",
     )
-
-
-def _write_command(problem: Problem) -> str:
-    """Suggest the kind of worker that ran last, for the problem's queue if it has one."""
-    queue = Queue.objects.filter(pk=problem.sentence.pk).first() if problem.sentence.model is Queue else None
-    if (worker := find_last_worker(queue, current_database())) and worker.is_celery:
-        return write_worker_command(queue)
-    return f"manage.py {problem.command_in(current_database())}"
 
 
 def _list_details(viewer: Viewer, problem: Problem) -> Iterator[str]:

@@ -15,7 +15,7 @@ from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.access import Viewer, find_indexed_tenant
 from django_pgbroker.admin.dashboard.charts import build_charts
-from django_pgbroker.admin.dashboard.problems import format_problem
+from django_pgbroker.admin.dashboard.problems import format_problems
 from django_pgbroker.admin.databases import read_from_replica
 from django_pgbroker.admin.navigation import NAVIGATION_MEDIA, main_pages, theme_media
 from django_pgbroker.admin.queue_cells import read_queue_cells
@@ -69,7 +69,7 @@ def show_dashboard(request: HttpRequest, site: AdminSite, response: TemplateResp
         "tenants": ", ".join(active_scope.get().names) if is_limited() else "",
         "replica": replica_alias.get(),
         "search_url": viewer.url(Job),
-        "problems": [format_problem(viewer, each) for each in problems],
+        "problems": format_problems(viewer, list(problems)),
         "sees_all_problems": all(map(viewer.can_view, (Job, Queue, Breaker, ErrorGroup, Schedule))),
         "dead_letters": _link_dead_letters(viewer),
         "sees_history": sees_history,

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
+from functools import cached_property
 from typing import Any, Self
 
 from django.db.models import Case, F, IntegerField, Q, When
@@ -102,7 +103,7 @@ class JobMatcher:
 
     def check(self, ids: Sequence[int]) -> dict[int, int]:
         """Return the states of those jobs that match now, by ID."""
-        labels = self._rows.filter(has_id(list(ids))).values_list("pk", self._label()) if ids else ()
+        labels = self._rows.filter(has_id(list(ids))).values_list("pk", self._label) if ids else ()
         return {pk: label for pk, label in labels if label != NO_MATCH}
 
     def _walk(self, rows: int | None, *, is_ascending: bool, after: int = 0) -> Iterator[ScanResult]:
@@ -132,7 +133,7 @@ class JobMatcher:
     def _can_view_executions(self) -> bool:
         return self.user is None or self.user.has_perm("django_pgbroker.view_execution")
 
-    @property
+    @cached_property
     def _search(self) -> JobSearch | None:
         text = self.preview.job_filter.search
         return None if text is None else replace(read_search(text), can_view_executions=self._can_view_executions)
@@ -148,7 +149,7 @@ class JobMatcher:
 
     def _scan(self) -> IndexScan:
         """Choose an index in ID order."""
-        job_filter, search, rows, label = self.preview.job_filter, self._search, self._rows, self._label()
+        job_filter, search, rows, label = self.preview.job_filter, self._search, self._rows, self._label
         term = search and search.indexed_term
         if term and term.field == "tag":
             return scan_tag(term.value, [(rows, label)], SEARCH_TAGS)
@@ -167,8 +168,9 @@ class JobMatcher:
             return replace(scan, rows=dead, pinned=["fingerprint"])
         return scan if self._states == {JobState.DEAD} else replace(scan, rows=rows.filter(state__in=self._states))
 
+    @cached_property
     def _label(self) -> Case:
-        """Return an expression for the state of a job that matches, or else ``NO_MATCH``."""
+        """An expression for the state of a job that matches, or else ``NO_MATCH``."""
         job_filter, cutoff, is_live = self.preview.job_filter, self.preview.cutoff, self._is_live
         condition = Q(state__in=self._states) & (Q(pk__lte=cutoff.job_id) if is_live else Q(finished_at__lt=cutoff.at))
         condition &= build_condition(

@@ -2,10 +2,12 @@
 
 import os
 import sys
+from collections.abc import Collection
 from shlex import quote
 from typing import Any
 
 from django.conf import settings
+from django.db.models import OuterRef, Subquery
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.internal_headers import CELERY_HEADER
@@ -28,15 +30,19 @@ def is_run_by_celery(job: Any, worker: Worker | None = None) -> bool:
         return False
     if find_broker_queue(job.queue.name):
         return True
-    worker = worker or find_last_worker(job.queue, job._state.db)
+    worker = worker or Worker.objects.using(job._state.db).filter(queues__has_key=job.queue.name).order_by("pk").last()
     return worker is None or worker.is_celery
 
 
-def find_last_worker(queue: Queue | None, using: str) -> Worker | None:
-    """Return the last worker that was started for a queue, or without one, for any."""
-    workers = Worker.objects.using(using).order_by("pk")
-    found: Worker | None = (workers.filter(queues__has_key=queue.name) if queue else workers).last()
-    return found
+def write_celery_commands(queue_ids: Collection[int | None]) -> dict[int | None, str]:
+    """Return the command for each queue whose last worker was Celery's. ``None`` stands for all queues."""
+    workers = Worker.objects.order_by("-pk").values_list("is_celery", flat=True)
+    last = Subquery(workers.filter(queues__has_key=OuterRef("name"))[:1])
+    queues = Queue.objects.filter(pk__in=list(filter(None, queue_ids))).alias(is_celery=last).filter(is_celery=True)
+    commands: dict[int | None, str] = {queue.pk: write_worker_command(queue) for queue in queues}
+    if None in queue_ids and workers.first():
+        commands[None] = write_worker_command(None)
+    return commands
 
 
 def write_worker_command(queue: Queue | None) -> str:

@@ -6,9 +6,10 @@
 -- params:  ids bigint[]
 -- returns: id
 -- index:   archived_job_pkey, job_step_pkey
+-- The subquery hides the array's length. Without statistics, the planner would read the whole partition for 500 IDs.
 select id
 from pgbroker.archived_job
-where id = any (%(ids)s::bigint[])
+where id = any ((select %(ids)s::bigint[])::bigint[])
   and headers ? 'pgbroker.failed_step'
   and not exists (
       select from pgbroker.job_step where job_step.job_id = archived_job.id and starts_with(name, chr(9)) offset 0
