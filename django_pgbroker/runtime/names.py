@@ -44,6 +44,11 @@ def rolling_back_new_names(*aliases: str) -> Iterator[None]:
         _dry_run_aliases.reset(token)
 
 
+def is_dry_run(alias: str) -> bool:
+    """Return whether the transaction will be rolled back, so that nothing outside the database may change."""
+    return alias in _dry_run_aliases.get()
+
+
 def missing_names(gateway: CallerGateway, specs: Collection[JobSpec]) -> Names:
     """Return the queues, job types and tenants of these jobs that do not exist."""
     settings = get_settings()

@@ -1,8 +1,11 @@
 """After an operator's action, ``AsyncResult`` is true with the result backends ``django-db`` and Redis."""
 
+from io import StringIO
+
 import pytest
 from celery import chain, chord
 from django.apps import AppConfig, apps
+from django.core.management import call_command
 from django.db import connection
 
 import django_pgbroker as broker
@@ -60,6 +63,7 @@ def test_a_redriven_task_is_pending_until_it_has_run(charge):
     charge.errors["1"] = ValueError()
     last = chain(charge.s(1), charge.s()).delay()
     run_jobs(raise_errors=False)
+    call_command("pgbroker_redrive", job_of(last.parent).id, "--dry-run", stdout=StringIO())
     assert state_of(last.parent) == "FAILURE"
 
     broker.redrive_jobs(job_of(last.parent).id, actor="ops")

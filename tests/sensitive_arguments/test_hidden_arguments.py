@@ -248,7 +248,7 @@ def test_a_secret_reaches_no_page_search_log_alert_metric_or_error_tracker(  # n
         pages += [detail_url(model.__name__.lower(), pk) for pk in found]
     responses = {page: viewer.get(page, follow=True) for page in pages}
     forms = [f"job/{pk}/{action}/" for pk in waiting for action in ("edit", "clone")] + [f"schedule/{schedule}/edit/"]
-    responses |= {form: viewer.post(ADMIN + form) for form in forms}
+    responses |= {form: viewer.post(ADMIN + form, follow=True) for form in forms}
     responses["metrics"] = viewer.get("/pgbroker/metrics", headers={"Authorization": f"Bearer {'t' * 32}"})
     assert [page for page, response in responses.items() if response.status_code != 200] == []
     shown = {page: response.text for page, response in responses.items()}

@@ -30,6 +30,7 @@ from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.encryption import redact_arguments
 from django_pgbroker.runtime.hidden_arguments import keep_hidden
 from django_pgbroker.runtime.lifecycle import jobs_redriven, redrive_requested
+from django_pgbroker.runtime.names import is_dry_run
 from django_pgbroker.runtime.payloads import (
     dump_arguments,
     encrypt_payload,
@@ -171,7 +172,8 @@ def _redrive(gateway: CallerGateway, jobs: Sequence[LockedJob], options: Options
         after["force"] = True
     if blocked:
         after["blocked"] = len(blocked)
-    jobs_redriven.send(None, jobs=[job for job in jobs if job.id in changed], using=gateway.alias)
+    if not is_dry_run(gateway.alias):
+        jobs_redriven.send(None, jobs=[job for job in jobs if job.id in changed], using=gateway.alias)
     return BatchResult(
         changed,
         after,
