@@ -17,7 +17,7 @@ from django_pgbroker.admin.base import Rows
 from django_pgbroker.admin.display import NOTHING, link, relative_time
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.domain.action_types import Action
-from django_pgbroker.domain.actions import RESUME_QUEUE
+from django_pgbroker.domain.actions import PAUSE_QUEUE, RESUME_QUEUE
 from django_pgbroker.domain.failures.breakers import BreakerState
 from django_pgbroker.domain.limits.rules import LimitScope
 from django_pgbroker.domain.states import JobState
@@ -73,12 +73,12 @@ class QueueAdmin(ActionAdmin):
         return row.name
 
     def get_confirmation_note(self, action: Action, row: Any) -> str:
-        """Say if the action doesn't reach the queue's tasks, or which pause it ends."""
+        """Say if the action doesn't reach the queue's tasks, or which pause it ends or replaces."""
         from django_pgbroker.operations.broker_queues import find_unaffected
 
         if on_broker := find_unaffected(action, row.name):
             return on_broker.note
-        if action is RESUME_QUEUE and row.is_paused:
+        if action in (PAUSE_QUEUE, RESUME_QUEUE) and row.is_paused:
             return format_html(_("It was paused {details}"), details=self.paused(row))
         return ""
 

@@ -30,6 +30,8 @@ from django_pgbroker.admin.display import (
 )
 from django_pgbroker.admin.filters import BooleanFilter, QueueFilter
 from django_pgbroker.admin.pagination import Key, KeysetChangeList
+from django_pgbroker.domain.action_types import Action
+from django_pgbroker.domain.actions import PAUSE_ON_WORKER, RESUME_ON_WORKER
 from django_pgbroker.domain.formatting import describe_seconds
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.worker_status import describe_queues
@@ -121,6 +123,15 @@ class WorkerAdmin(RestrictedColumns, ActionAdmin):
     def is_filter_indexed(self, filters: Any) -> bool:
         """Never limit the scan, because the table is small."""
         return True
+
+    def get_version(self, action: Action, row: Any) -> object:
+        """Only the audit log tells a queue's pause on a worker from an earlier one."""
+        from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
+
+        if action != RESUME_ON_WORKER:
+            return super().get_version(action, row)
+        pauses = read_audit(AuditQuery(action=PAUSE_ON_WORKER.name, worker_id=row.pk), limit=1).rows
+        return super().get_version(action, row), [each.pk for each in pauses]
 
     def get_heading(self, obj: Worker) -> str:
         return _("Worker %(name)s") % {"name": obj.name}

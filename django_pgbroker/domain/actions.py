@@ -300,6 +300,7 @@ RESUME_ON_WORKER = Action(
     "worker.resume_queue", _("Resume queue"), _("asked to resume the queue"), "pause_queue_on_worker", Role.OPERATOR,
     function=f"{_OPERATIONS}.actions.workers.resume_queue_on_worker",
     parameters=(replace(_WORKER_QUEUE, choices=lambda worker: worker.paused_queues),),
+    version=attrgetter("paused_queues"),
     title=_("Resume a queue on %(target)s"),
     condition=lambda worker: _accepts_jobs(worker) and bool(worker.paused_queues),
     help="Resume a queue on specific workers.", examples="bulk 12",

@@ -166,6 +166,8 @@ def check_search(text: object) -> None:
             f"A search must have 1 to {MAX_TERMS} words and at most {MAX_SEARCH_LENGTH:,} characters, got "
             f"{show_value(text)}. Put a phrase in quotes."
         )
+    if any(not (term.key or term.value.strip()) for term in parse_search(text)):
+        raise InvalidOption(f"An empty phrase would match every job. Remove it from the search {show_value(text)}.")
     if any(char == "\x00" or "\ud800" <= char <= "\udfff" for char in text):
         raise InvalidOption(f"A search cannot contain NUL characters or invalid Unicode, got {show_value(text)}.")
 

@@ -8,7 +8,7 @@ import sys
 from argparse import Namespace
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from functools import partial
+from functools import cache, partial
 from typing import Any
 
 from django.contrib.auth import get_user_model
@@ -34,7 +34,7 @@ from django_pgbroker.management.output.text import write_json, write_rows
 from django_pgbroker.models import ArchivedJob, Job
 from django_pgbroker.operations.actions.job_matcher import Matches, Preview
 from django_pgbroker.operations.actions.job_selection import preview_jobs
-from django_pgbroker.operations.actions.results import ResultText, load_function
+from django_pgbroker.operations.actions.results import ResultText, describe_unchecked, load_function
 from django_pgbroker.operations.actors import UserLike
 from django_pgbroker.runtime.names import rolling_back_new_names
 
@@ -259,11 +259,24 @@ class ActionCommand(BrokerCommand):
     def change_matching(self, options: Namespace, call: Call, job_filter: JobFilter) -> None:
         """Apply an action to the jobs that match a filter. After a confirmation, those are the jobs that it counted."""
         user = None if isinstance(options.actor, str) else options.actor
-        find = partial(preview_jobs, options.action, user=user, using=options.database)
-        selection: JobFilter | Preview = job_filter if options.yes or options.dry_run else find(job_filter)[0]
-        self.change_many(
-            options, partial(call, selection), lambda: find(selection, most=_MAX_COUNTED, rows=_ROWS_COUNTED)[1]
+        find = cache(
+            partial(
+                preview_jobs,
+                options.action,
+                job_filter,
+                user=user,
+                using=options.database,
+                most=_MAX_COUNTED,
+                rows=_ROWS_COUNTED,
+            )
         )
+        selection: JobFilter | Preview = job_filter
+        if not (options.yes or options.dry_run):
+            require_terminal()
+            selection = find()[0]
+            if selection.unchecked:
+                self.stderr.write(describe_unchecked(selection.unchecked), str)
+        self.change_many(options, partial(call, selection), lambda: find()[1])
 
     def change_many(self, options: Namespace, call: Call, count: Callable[[], Matches], target: str = "") -> None:
         """Apply an action that may run in the background. ``count`` counts its jobs for the preview."""

@@ -11,7 +11,7 @@ from django.test import Client
 from django.utils import timezone
 from django.utils.html import strip_tags
 
-from django_pgbroker import discard_jobs, job, redrive_jobs
+from django_pgbroker import discard_jobs, job, pause_queue_on_worker, redrive_jobs, resume_queue_on_worker
 from django_pgbroker.domain.actions import ACTIONS, REENCRYPT_JOB, SYNC_SCHEDULE
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobPayload, Queue, ScheduleRun
@@ -51,6 +51,11 @@ def delete(row):
 
 def pause_again(row):
     Queue.objects.filter(pk=row.pk).update(paused_at=timezone.now(), paused_by="bob", pause_reason="fraud")
+
+
+def pause_again_on_worker(row):
+    resume_queue_on_worker(row.pk, "away", actor="bob")
+    pause_queue_on_worker(row.pk, "away", actor="bob")
 
 
 def edit(row):
@@ -101,7 +106,8 @@ RACES = {
     "queue.resume": [Race(pause_again)],
     "queue.set": [Race(someone_sets(ageing_seconds=5))],
     "queue.purge": [Race(add_pending, spares=True)],
-    **{f"worker.{name}": [Race(STOP)] for name in ("drain", "stop", "pause_queue", "resume_queue")},
+    **{f"worker.{name}": [Race(STOP)] for name in ("drain", "stop", "pause_queue")},
+    "worker.resume_queue": [Race(STOP), Race(pause_again_on_worker)],
     "worker.resize": [Race(STOP), Race(someone_sets(ordered_concurrency=9))],
     **{f"{kind}.{name}": [Race(QUARANTINE)] for kind in ("job_type", "error") for name in ("quarantine", "release")},
     "breaker.open": [Race(someone_sets(state=1, changed_by="bob", changed_at=LATER))],
@@ -255,6 +261,13 @@ def test_old_page_does_not_lift_a_newer_pause(operator):
     assert "fraud" in asked.context["choice"].remark
     find_confirmation(asked).submit(operator, reason="checked")
     assert (Queue.objects.get(pk=queue.pk).paused_at, AuditEntry.objects.get().reason) == (None, "checked")
+
+
+def test_old_dashboard_does_not_replace_a_newer_pause(operator):
+    queue = factories.JobFactory(queue__name="mail").queue
+    button = find_button(operator.get("/admin/django_pgbroker/"), f"{list_url('queue')}{queue.pk}/pause/")
+    pause_again(queue)
+    assert levels_of(button.submit(operator)) == ["error"]
 
 
 def test_job_page_opens_while_the_job_moves(operator, monkeypatch):

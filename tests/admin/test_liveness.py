@@ -3,6 +3,7 @@
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from django.core.management import CommandError, call_command
 from django.utils import timezone
 from django.utils.html import strip_tags
 
@@ -19,6 +20,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.worker_status import name_abandoned
 from django_pgbroker.models import AuditEntry, Worker
 from django_pgbroker.operations.queries.job_detail import read_job
+from django_pgbroker.operations.queries.overview import list_queues
 from django_pgbroker.operations.queries.status import read_status
 from django_pgbroker.operations.queries.tenants import read_tenant_statuses
 from django_pgbroker.operations.queries.wait_causes import WaitCause
@@ -143,3 +145,13 @@ def test_a_job_is_only_redriven_after_its_abandoned_handler_has_ended(abandoned)
     Worker.objects.update(full_executors=[])
 
     assert redrive_jobs([abandoned.job_id], actor="ada").changed == 1
+
+
+def test_tabs_confirmations_and_commands_do_not_call_a_lost_job_running(operator):
+    lost = factories.JobFactory(lease_expired=True, queue__name="mail", queue__running_count=1)
+
+    assert "Running or lost" in operator.get(list_url("job")).text
+    assert "recovered" in operator.post(f"{list_url('job')}cancel/?state=1").context["choice"].remark
+    assert {each.name: each.running for each in list_queues("default")}["mail"] == 0
+    with pytest.raises(CommandError, match="awaiting recovery"):
+        call_command("pgbroker_jobs", "stack", lost.pk)

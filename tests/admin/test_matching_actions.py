@@ -12,6 +12,7 @@ from django.db import transaction
 from django.utils import timezone
 
 from django_pgbroker import JobFilter, cancel_jobs, discard_jobs, redrive_group, redrive_jobs
+from django_pgbroker.admin.actions import matches
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.management import action_command
 from django_pgbroker.models import ArchivedJob, AuditEntry, DeadLetter, Job, JobTag
@@ -186,11 +187,13 @@ def test_errors_select_no_jobs_for_staff_who_may_not_view_them(staff_with):
 
 def test_background_job_covers_a_search_and_nothing_newer_than_its_confirmation(operator, monkeypatch):
     monkeypatch.setattr(job_matcher, "SEARCH_BATCH", 3)
-    monkeypatch.setattr(job_selection, "MAX_SEARCHED_ROWS", 4)
+    monkeypatch.setattr(matches, "COUNT_SECONDS", 0)
+    monkeypatch.setattr(job_selection, "MAX_FOREGROUND_JOBS", 0)
     factories.JobTypeFactory(name="pgbroker.change_jobs")
     jobs = [live(arguments, scheduled=True) for arguments in (SPRING, AUTUMN) * 5]
     _page, asked, confirm = confirm_all(operator, "job", "cancel", q="campaign=spring")
-    assert mentions(asked.context["title"], "at least", 2)
+    assert mentions(asked.context["title"], "at least", 1)
+    assert mentions(asked.context["choice"].remark, jobs[-3].pk - 1)
     live(SPRING, scheduled=True)
 
     confirm()
@@ -198,6 +201,28 @@ def test_background_job_covers_a_search_and_nothing_newer_than_its_confirmation(
 
     cancelled = ArchivedJob.objects.filter(state=JobState.CANCELLED).order_by("pk")
     assert [job.pk for job in cancelled] == [job.pk for job in jobs[::2]]
+
+
+@pytest.mark.parametrize("room", [48_000, 40])
+def test_a_large_action_leaves_out_an_older_job_that_starts_to_match(operator, monkeypatch, room):
+    """With little room, only the newest IDs are recorded, and the filter finds the others."""
+    monkeypatch.setattr(job_matcher, "_WINDOW", 3)
+    monkeypatch.setattr(job_matcher, "_MAX_PACKED", room)
+    monkeypatch.setattr(job_selection, "MAX_FOREGROUND_JOBS", 2)
+    factories.JobTypeFactory(name="pgbroker.change_jobs")
+    shown = [live(scheduled=True) for _ in range(10)]
+    late = shown.pop(-2)
+    Job.objects.filter(pk=late.pk).update(state=JobState.BLOCKED, unmet=1)
+    _page, asked, confirm = confirm_all(operator, "job", "cancel", state=JobState.SCHEDULED.value)
+    assert numbers_in(asked.context["title"]) == [9]
+    Job.objects.filter(pk=late.pk).update(state=JobState.SCHEDULED, unmet=0)
+
+    confirm()
+    # Workers of the last release refuse a filter with this key, instead of applying the rest of it.
+    assert "shown" in Job.objects.latest("pk").payload.arguments["chosen"]
+    run_jobs()
+
+    assert list(Job.objects.all()) == [late]
 
 
 def test_a_slow_redrive_keeps_to_the_jobs_that_were_shown(operator):

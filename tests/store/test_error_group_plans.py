@@ -1,7 +1,6 @@
 """Test the query plans of error group statements with many dead letters."""
 
 import re
-from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -12,7 +11,7 @@ from django_pgbroker import JobFilter
 from django_pgbroker.domain.actions import REDRIVE_JOB
 from django_pgbroker.domain.failures.error_filter import ErrorFilter
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.operations.actions.job_matcher import JobMatcher
+from django_pgbroker.operations.actions.job_matcher import JobMatcher, Preview
 from django_pgbroker.operations.actions.job_selection import preview_jobs
 from django_pgbroker.operations.failures.error_groups import COUNTED_MEMBERS, find_error, list_errors
 from django_pgbroker.runtime.db.connections import open_gateway
@@ -87,7 +86,7 @@ def test_actions_on_error_group_read_only_its_rows(rows, count, statistics):
     for job_filter in (JobFilter(fingerprint=7), JobFilter(fingerprint=7, queue="default", error="bank")):
         preview, _matches = preview_jobs(REDRIVE_JOB, job_filter)
         assert 0 < count_rows_read("archived_job", partial(preview_jobs, REDRIVE_JOB, job_filter)) <= mine
-        windows = JobMatcher(replace(preview, ids=None), "default").find_oldest(count // 2)
+        windows = JobMatcher(Preview(preview.job_filter, preview.cutoff), "default").find_oldest(count // 2)
         assert 0 < count_rows_read("archived_job", partial(list, windows)) <= mine
 
 

@@ -86,6 +86,10 @@ class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
         """Return an extra note for the confirmation page."""
         return ""
 
+    def get_version(self, action: Action, row: Any) -> object:
+        """Return the values that make the action's page outdated if they change."""
+        return action.version and action.version(row)
+
     def get_refusal(self, action: Action, row: Any) -> str:
         """Return an error to show instead of the confirmation page."""
         return ""

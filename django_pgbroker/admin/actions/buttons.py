@@ -104,7 +104,8 @@ class PostButton(StandardButton):
     @property
     def shown_input(self) -> str:
         action = self.handler.config.get("action")
-        return Shown(hash_versions(action, [self.original])).as_input() if action and self.original else ""
+        rows = [self.original] if self.original else []
+        return Shown(hash_versions(self.handler.model_admin, action, rows)).as_input() if action else ""
 
     @property
     def is_apart(self) -> bool:

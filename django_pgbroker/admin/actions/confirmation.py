@@ -123,10 +123,9 @@ def _perform(action: Action, target: Any, options: dict[str, Any]) -> object:
     return call(target)
 
 
-def _describe_shown(request: HttpRequest, action: Action, selection: Selection) -> Shown:
-    preview = selection.target.as_json() if isinstance(selection.target, Preview) else None
+def _describe_shown(model_admin: Any, request: HttpRequest, action: Action, selection: Selection) -> Shown:
     at = (Shown.read(request).at or read_clock(current_database()).isoformat()) if action.takes_cutoff else None
-    return Shown(hash_versions(action, selection.objects), preview, at)
+    return Shown(hash_versions(model_admin, action, selection.objects), selection.matches, at)
 
 
 def _render_confirmation(
@@ -143,7 +142,7 @@ def _render_confirmation(
         "action": action,
         "consequence": _(action.consequence),
         "token_input": token_input(request),
-        "shown_input": _describe_shown(request, action, selection).as_input(),
+        "shown_input": _describe_shown(model_admin, request, action, selection).as_input(),
         "choice": selection,
         "form": form,
         "confirmed": CONFIRMED,

@@ -14,10 +14,16 @@ from django_pgbroker.admin.job_list.matching import EARLIEST
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
+from django_pgbroker.models import Job
+from django_pgbroker.models.jobs import AWAITS_RECOVERY
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.actions.job_matcher import Matches, Preview
-from django_pgbroker.operations.actions.job_selection import MAX_FOREGROUND_JOBS, count_rows, preview_jobs
-from django_pgbroker.presenters.text import format_count, format_counted
+from django_pgbroker.operations.actions.job_selection import MAX_FOREGROUND_JOBS, preview_jobs
+from django_pgbroker.operations.actions.results import describe_unchecked
+from django_pgbroker.presenters.text import format_counted
+
+#: How long a confirmation counts jobs. A million take less, unless it has to search their arguments.
+COUNT_SECONDS = 3.0
 
 
 def select_matches(request: HttpRequest, action: Action, job_filter: JobFilter, kind: str, back_url: str) -> Selection:
@@ -29,56 +35,53 @@ def select_matches(request: HttpRequest, action: Action, job_filter: JobFilter, 
     Raises:
         Outdated: No job matches.
     """
-    shown = Shown.read(request).preview
-    chosen = Preview.from_json(**shown) if shown else job_filter
-    preview, matches = preview_jobs(action, chosen, user=request.user)
-    states = ", ".join(str(state_label(state.label)) for state in sorted(preview.job_filter.chosen_states))
-    if matches == Matches(0, is_exact=True):
-        if shown:
-            raise Outdated(
-                _("Nothing was changed, because the jobs have finished or changed since you opened the page.")
-            )
-        message = _("No jobs match the filters. Nothing was changed.")
-        raise Outdated(f"{message} {_('This action applies to these states: %(states)s.') % {'states': states}}")
-    if matches.is_exact:
-        remarks = [describe_states({state.label: count for state, count in matches.states.items()})]
+    if shown := Shown.read(request).matches:
+        preview, count, is_exact, remark = Preview.from_json(**shown[0]), *shown[1:]
+        matches = Matches(count, is_exact)
     else:
-        remarks = [_("This includes jobs in these states: %(states)s.") % {"states": states}]
+        preview, matches = preview_jobs(action, job_filter, user=request.user, seconds=COUNT_SECONDS)
+        remark = " ".join(_list_remarks(preview, matches))
+    if matches == Matches(0, is_exact=True):
+        message = _("No jobs match the filters. Nothing was changed. This action applies to these states: %(states)s.")
+        raise Outdated(message % {"states": _name_states(preview.job_filter)})
     return Selection(
-        # The report accounts for every job that was shown, even if it no longer matches.
-        chosen if isinstance(chosen, Preview) else preview,
+        preview,
         _describe_filter(preview.job_filter, matches, kind),
         back_url,
         short=format_counted(matches.count, kind) if matches.is_exact else "",
-        remark=" ".join([*remarks, *_list_remarks(preview.job_filter, matches)]),
+        remark=remark,
         is_many=True,
+        matches=[preview.as_json(), matches.count, matches.is_exact, remark],
     )
 
 
-def _list_remarks(job_filter: JobFilter, matches: Matches) -> Iterator[str]:
-    if JobState.CANCELLED in job_filter.chosen_states:
-        yield _("Discarded jobs are left out. To redrive one, select it in the list.")
+def _name_states(job_filter: JobFilter) -> str:
+    return ", ".join(str(state_label(state.label)) for state in sorted(job_filter.chosen_states))
+
+
+def _list_remarks(preview: Preview, matches: Matches) -> Iterator[str]:
     if matches.is_exact:
-        return
-    yield _("Jobs that are enqueued or finish from now on are left out.")
-    if matches.count:
-        yield _("This action will run as a background job that reports its progress.")
+        yield describe_states({state.label: count for state, count in matches.states.items()})
     else:
-        message = _("No match was found in the newest %(count)s jobs. A background job will check the rest.")
-        yield message % {"count": format_count(count_rows(job_filter))}
+        yield _("This includes jobs in these states: %(states)s.") % {"states": _name_states(preview.job_filter)}
+    if JobState.RUNNING in matches.states and Job.objects.filter(AWAITS_RECOVERY).order_by("pk").values("pk")[:1]:
+        yield _("A job whose worker is lost ends when it has been recovered.")
+    if JobState.CANCELLED in preview.job_filter.chosen_states:
+        yield _("Discarded jobs are left out. To redrive one, select it in the list.")
+    if preview.unchecked:
+        yield describe_unchecked(preview.unchecked)
+    if preview.unchecked or matches.count > MAX_FOREGROUND_JOBS:
+        yield _("This action will run as a background job that reports its progress.")
 
 
 def _describe_filter(job_filter: JobFilter, matches: Matches, kind: str) -> str:
     """Describe the matching jobs: ``3 dead letters in queue mail``, ``more than 2,000 jobs``."""
     if matches.is_exact:
         jobs = format_counted(matches.count, kind)
-    elif matches.count > MAX_FOREGROUND_JOBS:
-        # Translators: %(jobs)s is a count with its noun, such as "3 dead letters".
-        jobs = _("more than %(jobs)s") % {"jobs": format_counted(MAX_FOREGROUND_JOBS, kind)}
     elif not matches.count:
         jobs = _("all matching jobs")
     else:
-        # The count stopped at the limit on scanned rows.
+        # Translators: %(jobs)s is a count with its noun, such as "3 dead letters".
         jobs = _("at least %(jobs)s") % {"jobs": format_counted(matches.count, kind)}
     conditions = (
         (job_filter.job_type, _("%(jobs)s of type %(value)s")),

@@ -32,6 +32,7 @@ class Selection:
         remark: An extra note for the confirmation page.
         hidden: The hidden fields that the confirmation must post again.
         is_many: Whether there may be more than one object.
+        matches: The value for ``Shown.matches``.
         initial: Initial values for the form.
     """
 
@@ -45,6 +46,7 @@ class Selection:
     remark: str = ""
     hidden: Sequence[tuple[str, str]] = ()
     is_many: bool = False
+    matches: Sequence[Any] | None = None
     initial: dict[str, str] | None = None
 
 

@@ -27,12 +27,12 @@ class Shown:
 
     Attributes:
         versions: A hash of ``Action.version`` for each object, by primary key.
-        preview: The jobs that matched a filter, from ``Preview.as_json()``.
+        matches: The jobs that matched a filter, from ``select_matches()``.
         at: The database's time, for an action that takes a cutoff.
     """
 
     versions: Mapping[str, str] = field(default_factory=dict)
-    preview: Mapping[str, Any] | None = None
+    matches: Sequence[Any] | None = None
     at: str | None = None
 
     @classmethod
@@ -49,7 +49,7 @@ class Shown:
 
     def check(self, model_admin: Any, action: Action, rows: Sequence[Any], current: Sequence[Any]) -> None:
         """Raise ``Outdated`` if one of ``rows`` differs from the page. ``current`` has their latest values."""
-        versions = hash_versions(action, current)
+        versions = hash_versions(model_admin, action, current)
         for row in rows:
             if (version := self.versions.get(str(row.pk))) not in {None, versions.get(str(row.pk), version)}:
                 message = _("Nothing was changed, because %(target)s has changed since you opened the page.")
@@ -70,11 +70,11 @@ class Shown:
             yield
 
 
-def hash_versions(action: Action, rows: Sequence[Any]) -> dict[str, str]:
+def hash_versions(model_admin: Any, action: Action, rows: Sequence[Any]) -> dict[str, str]:
     """Return the value for ``Shown.versions``."""
     if action.version is None:
         return {}
-    return {str(row.pk): sha256(repr(action.version(row)).encode()).hexdigest()[:16] for row in rows}
+    return {str(row.pk): sha256(repr(model_admin.get_version(action, row)).encode()).hexdigest()[:16] for row in rows}
 
 
 def _signer() -> Signer:

@@ -14,6 +14,7 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.access import Viewer, find_indexed_tenant
+from django_pgbroker.admin.actions.shown import Shown, hash_versions
 from django_pgbroker.admin.dashboard.charts import build_charts
 from django_pgbroker.admin.dashboard.problems import format_problems
 from django_pgbroker.admin.databases import read_from_replica
@@ -139,4 +140,8 @@ def _pause_button(viewer: Viewer, queue: Queue) -> dict[str, str] | None:
     ):
         return None
     url = reverse(f"admin:django_pgbroker_queue_{action.slug}_one", args=[queue.pk], current_app=viewer.site.name)
-    return {"label": _(action.label), "url": f"{url}?{urlencode({'next': viewer.request.get_full_path()})}"}
+    return {
+        "label": _(action.label),
+        "url": f"{url}?{urlencode({'next': viewer.request.get_full_path()})}",
+        "shown_input": Shown(hash_versions(queue_admin, action, [queue])).as_input(),
+    }

@@ -32,7 +32,7 @@ from django_pgbroker.domain.states import FINISHED_STATES, JobState
 from django_pgbroker.domain.validation import MAX_ID, read_fingerprint
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, Worker
 from django_pgbroker.models.index_scan import has_id
-from django_pgbroker.models.jobs import PREFETCHED_HELP
+from django_pgbroker.models.jobs import AWAITS_RECOVERY, PREFETCHED_HELP
 from django_pgbroker.models.managers import Left
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.queries.job_conditions import has_error
@@ -303,6 +303,9 @@ class JobChangeList(KeysetChangeList):
         )
         return TabCounts(batch, estimate_job_counts(self.queryset.db) if batch.incomplete and not is_filtered else {})
 
+    def _has_lost_jobs(self) -> bool:
+        return bool(self.finder.tables["live"].filter(AWAITS_RECOVERY).order_by("pk").values("pk")[:1])
+
     def _build_tabs(self) -> Iterator[Tab]:
         counts = self._count()
         for tab in list_tabs(bool(self.search)):
@@ -316,6 +319,8 @@ class JobChangeList(KeysetChangeList):
             query = self.get_query_string({**dict.fromkeys(dropped), **tab.params})
             is_narrowed = "fingerprint" in self.active_filters and tab.states > TABLE_STATES["dead"]
             total = counts.of(tab.states) if counts and not is_narrowed else Count()
+            if tab.name == "running" and JobState.RUNNING in self.batch.jobs.values() and self._has_lost_jobs():
+                tab = tab._replace(label=_("Running or lost"))  # noqa: PLW2901
             yield tab._replace(url=admin.list_url() + query.rstrip("?"), total=total, is_current=is_current)
 
     # The remaining methods are for the template.

@@ -66,10 +66,9 @@ class BulkChange:
             return [job for job in locked.values() if job.id in matching]
 
         report = self.change.change_locked(lock, last_id=lambda: ids[-1])
-        if self.matcher.preview.ids is None:
-            return report
-        # The confirmation counted these jobs, so the report accounts for them.
-        refusals = tuple(self._refuse(job_id, job) for job_id, job in others.items())
+        # The report accounts for the jobs that a confirmation has counted.
+        unchecked = self.matcher.preview.unchecked
+        refusals = tuple(self._refuse(job_id, job) for job_id, job in others.items() if job_id > unchecked)
         return report + ActionReport(report.action, refused=len(refusals), refusals=refusals)
 
     def _refuse(self, job_id: int, job: LockedJob | None) -> Refusal:

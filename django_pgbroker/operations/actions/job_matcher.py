@@ -1,9 +1,15 @@
 """Find the jobs of a bulk action, with the conditions that the lists use. Each query is bounded."""
 
-from collections.abc import Iterator, Mapping, Sequence
+import time
+import zlib
+from base64 import b64decode, b64encode
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from functools import cached_property
+from itertools import accumulate, pairwise
+from math import inf
 from typing import Any, Self
 
 from django.db.models import Case, F, IntegerField, Q, When
@@ -11,7 +17,7 @@ from django.db.models import Case, F, IntegerField, Q, When
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.job_search import SEARCH_DAYS
 from django_pgbroker.domain.states import DISCARDED, LIVE_STATES, JobState
-from django_pgbroker.domain.validation import read_fingerprint
+from django_pgbroker.domain.validation import MAX_ID, read_fingerprint
 from django_pgbroker.models import ArchivedJob, Job
 from django_pgbroker.models.index_scan import NO_MATCH, IndexScan, ScanResult, has_id, run_scans
 from django_pgbroker.models.managers import in_group
@@ -27,6 +33,10 @@ _WINDOW = 20_000
 IS_DISCARDED = Q(state=JobState.CANCELLED, reason__startswith=DISCARDED)
 
 
+#: The most characters that a preview's IDs take in a form and in a job's arguments. Consecutive IDs take almost none.
+_MAX_PACKED = 48_000
+
+
 @dataclass(frozen=True)
 class Preview:
     """The jobs that a confirmation showed. Given to an action in place of their filter, it changes no others.
@@ -34,23 +44,35 @@ class Preview:
     Attributes:
         job_filter: It names its states, which are all live or all finished, and has the ID of its run group.
         cutoff: Later jobs don't match, so no job is changed unseen or twice.
-        ids: All of the jobs in ascending order, unless there are too many.
+        windows: The IDs of the matches above ``unchecked``, packed, in ascending order.
+        unchecked: Jobs up to this ID are included if they match when the action reaches them.
     """
 
     job_filter: JobFilter
     cutoff: Cutoff
-    ids: Sequence[int] | None = None
+    windows: Sequence[str] = ()
+    unchecked: int = MAX_ID
 
     def as_json(self) -> dict[str, Any]:
-        """Return the arguments that the built-in job stores."""
+        """Return the arguments that the built-in job stores. A worker that doesn't know a condition refuses the job."""
+        shown = {} if self.unchecked == MAX_ID else {"shown": [list(self.windows), self.unchecked]}
         cutoff = {"job_id": self.cutoff.job_id, "at": self.cutoff.at.isoformat()}
-        ids = {} if self.ids is None else {"ids": list(self.ids)}
-        return {"chosen": self.job_filter.as_json(), "cutoff": cutoff | ids}
+        return {"chosen": self.job_filter.as_json() | shown, "cutoff": cutoff}
 
     @classmethod
     def from_json(cls, chosen: Mapping[str, Any], cutoff: Mapping[str, Any]) -> Self:
+        job_filter = JobFilter.from_json({name: value for name, value in chosen.items() if name != "shown"})
         at = datetime.fromisoformat(cutoff["at"])
-        return cls(JobFilter.from_json(chosen), Cutoff(cutoff["job_id"], at), cutoff.get("ids"))
+        return cls(job_filter, Cutoff(cutoff["job_id"], at), *chosen.get("shown", ()))
+
+
+def _pack(ids: Iterable[int]) -> str:
+    gaps = ",".join(str(later - earlier) for earlier, later in pairwise([0, *sorted(ids)]))
+    return b64encode(zlib.compress(gaps.encode())).decode()
+
+
+def _unpack(window: str) -> list[int]:
+    return list(accumulate(map(int, zlib.decompress(b64decode(window)).split(b","))))
 
 
 @dataclass(frozen=True)
@@ -58,7 +80,7 @@ class Matches:
     """The number of jobs that a filter matches.
 
     Attributes:
-        count: The matches among the scanned rows, up to one more than the requested maximum.
+        count: The matches among the scanned rows.
         is_exact: Whether there are no other matches.
         states: The number of those matches in each state.
     """
@@ -80,26 +102,30 @@ class JobMatcher:
     database: str
     user: UserLike | None = None
 
-    def find_newest(self, most: int, rows: int) -> tuple[dict[int, int], bool]:
-        """Return the states of up to ``most + 1`` matches among ``rows`` rows by ID, and whether those are all."""
-        if self.preview.ids is not None:
-            return self.check(self.preview.ids), True
-        found: dict[int, int] = {}
+    def survey(self, *, most: float = inf, rows: int | None = None, seconds: float = inf) -> tuple[Preview, Matches]:
+        """Count the matches and record their IDs, newest first. Stop after the window that passes a limit."""
+        states: Counter[int] = Counter()
+        windows: list[str] = []
+        unchecked, size, is_exact, deadline = MAX_ID, 0, False, time.monotonic() + seconds
         for result in self._walk(rows, is_ascending=False):
-            found |= result.labels
-            if len(found) > most:
-                return dict(sorted(found.items())[-most - 1 :]), False
-            if result.is_complete:
-                return found, True
-        return found, False
+            states.update(result.labels.values())
+            packed = [_pack(result.labels)] if result.labels else []
+            if (size := size + sum(map(len, packed))) <= _MAX_PACKED:
+                windows, unchecked = packed + windows, 0 if result.is_complete else result.last_key[0] - 1
+            if (is_exact := result.is_complete) or states.total() > most or time.monotonic() >= deadline:
+                break
+        matches = Matches(states.total(), is_exact, {JobState(state): states[state] for state in sorted(states)})
+        return replace(self.preview, windows=windows, unchecked=unchecked), matches
 
     def find_oldest(self, after: int) -> Iterator[Sequence[int]]:
         """Yield the IDs above ``after`` in ascending order, a window at a time. Lock and ``check()`` them."""
-        if self.preview.ids is not None:
-            yield [each for each in self.preview.ids if each > after]
-            return
-        for result in self._walk(None, is_ascending=True, after=after):
-            yield sorted(result.labels)
+        last_id = min(self.preview.unchecked, self.preview.cutoff.job_id if self._is_live else MAX_ID)
+        for result in self._walk(None, is_ascending=True, after=after) if after < last_id else ():
+            yield sorted(each for each in result.labels if each <= last_id)
+            if not result.is_complete and result.last_key[0] >= last_id:
+                break
+        for window in self.preview.windows:
+            yield [each for each in _unpack(window) if each > after]
 
     def check(self, ids: Sequence[int]) -> dict[int, int]:
         """Return the states of those jobs that match now, by ID."""
@@ -113,13 +139,9 @@ class JobMatcher:
             scan = replace(scan, start=start, limit=min(scan.limit, rows or scan.limit), is_ascending=is_ascending)
             [result] = run_scans({"jobs": scan}).values()
             yield result
-            if result.is_complete or (is_ascending and self._is_live and result.last_key[0] >= self._last_id):
+            if result.is_complete:
                 return
             start, rows = result.last_key, None if rows is None else rows - result.checked
-
-    @property
-    def _last_id(self) -> int:
-        return self.preview.cutoff.job_id
 
     @property
     def _states(self) -> frozenset[JobState]:

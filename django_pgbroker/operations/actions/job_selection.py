@@ -1,6 +1,5 @@
 """Apply an action to a selection of jobs: by ID, by filter, or through a background job."""
 
-from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from datetime import datetime, timedelta
@@ -16,6 +15,7 @@ from django_pgbroker.domain.errors import InvalidOption, UnknownJobType, Unknown
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
+from django_pgbroker.domain.validation import MAX_ID
 from django_pgbroker.operations.actions.bulk import BulkChange, Throttle
 from django_pgbroker.operations.actions.bulk_job import enqueue_bulk_job
 from django_pgbroker.operations.actions.job_batch import JobChange
@@ -44,7 +44,7 @@ type Selection = int | Iterable[int] | JobFilter
 #: A filter that matches more jobs than this is applied by a background job.
 MAX_FOREGROUND_JOBS = 2_000
 
-#: The number of rows to scan when counting matches. A search reads their arguments, so it scans fewer.
+#: The number of rows to scan to find out whether a filter matches so few. A search reads their arguments, so it scans fewer.
 MAX_COUNTED_ROWS = 200_000
 MAX_SEARCHED_ROWS = 50_000
 
@@ -118,42 +118,24 @@ def purge_jobs(selection: JobFilter | Preview, **kwargs: Unpack[ActionKwargs]) -
 
 
 def preview_jobs(
-    action: Action,
-    chosen: JobFilter | Preview,
-    *,
-    most: int = MAX_FOREGROUND_JOBS,
-    rows: int | None = None,
-    user: UserLike | None = None,
-    using: str | None = None,
+    action: Action, job_filter: JobFilter, *, user: UserLike | None = None, using: str | None = None, **limits: Any
 ) -> tuple[Preview, Matches]:
-    """Find and count the jobs that an action would change, in bounded time regardless of the table size.
+    """Find and count the jobs that an action would change.
 
     Args:
         action: An action on jobs.
-        chosen: The filter, or an earlier preview to count again.
-        most: The count to stop at.
-        rows: The maximum number of rows to scan.
+        job_filter: The filter.
         user: The user who would perform the action.
         using: The database alias. Defaults to the ``DATABASE`` setting.
+        **limits: The arguments of ``JobMatcher.survey()``.
 
     Raises:
         InvalidOption: The filter selects jobs that the action does not apply to.
         BrokerDatabaseError: A database error occurred.
     """
-    job_filter = chosen.job_filter if isinstance(chosen, Preview) else chosen
     gateway = open_caller_gateway(alias_for_queue(job_filter.queue, using))
     with wrapping_errors(action):
-        preview = chosen if isinstance(chosen, Preview) else _start_preview(action, chosen, gateway, user)
-        found, is_exact = JobMatcher(preview, gateway.alias, user).find_newest(most, rows or count_rows(job_filter))
-    if is_exact and len(found) <= MAX_FOREGROUND_JOBS:
-        preview = replace(preview, ids=sorted(found))
-    states = {JobState(state): count for state, count in sorted(Counter(found.values()).items())}
-    return preview, Matches(len(found), is_exact, states)
-
-
-def count_rows(job_filter: JobFilter) -> int:
-    """Return how many rows a count scans by default."""
-    return MAX_COUNTED_ROWS if job_filter.search is None else MAX_SEARCHED_ROWS
+        return JobMatcher(_start_preview(action, job_filter, gateway, user), gateway.alias, user).survey(**limits)
 
 
 def read_states(action: Action, job_filter: JobFilter) -> frozenset[JobState]:
@@ -218,7 +200,11 @@ def _narrow(action: Action, job_filter: JobFilter) -> JobFilter:
 
 def _is_small(matcher: JobMatcher) -> bool:
     preview = matcher.preview
-    return preview.ids is not None or matcher.find_newest(MAX_FOREGROUND_JOBS, count_rows(preview.job_filter))[1]
+    if preview.unchecked < MAX_ID:
+        return not preview.unchecked and sum(map(len, matcher.find_oldest(0))) <= MAX_FOREGROUND_JOBS
+    rows = MAX_COUNTED_ROWS if preview.job_filter.search is None else MAX_SEARCHED_ROWS
+    _, matches = matcher.survey(most=MAX_FOREGROUND_JOBS, rows=rows)
+    return matches.is_exact and matches.count <= MAX_FOREGROUND_JOBS
 
 
 def check_names(gateway: CallerGateway, selected: JobFilter | list[int], target: str | None = None) -> None:

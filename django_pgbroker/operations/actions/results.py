@@ -13,6 +13,7 @@ from django_pgbroker.domain.action_report import ActionReport, Refusal, RefusalK
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.formatting import counted
+from django_pgbroker.domain.validation import MAX_ID
 from django_pgbroker.operations.actions.job_matcher import Matches
 from django_pgbroker.operations.actions.queues import QueueChange
 from django_pgbroker.operations.handles import JobHandle
@@ -47,6 +48,13 @@ def apply_to_each(
             kind = next(kind for error_class, kind in errors.items() if isinstance(error, error_class))
             refusals.append(Refusal(each, kind, str(error)))
     return ActionReport(action.name, len(changed), ids=tuple(changed), refused=len(refusals), refusals=tuple(refusals))
+
+
+def describe_unchecked(last_id: int) -> str:
+    """Say which jobs a confirmation can't list exactly."""
+    if last_id == MAX_ID:
+        return _("There are too many jobs to record, so each is included if it matches when the action reaches it.")
+    return _("Jobs with IDs up to %(id)s are included if they match when the action reaches them.") % {"id": last_id}
 
 
 class Message(NamedTuple):

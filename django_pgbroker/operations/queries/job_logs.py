@@ -71,7 +71,8 @@ def request_stack(job: Any) -> None:
         BrokerDatabaseError: The request could not be stored.
     """
     if not is_running(job):
-        raise ActionRefused(f"Job {job.pk} is {JobState(job.state).label}. Only a running job has a stack.")
+        state = "awaiting recovery" if job.state == JobState.RUNNING else JobState(job.state).label
+        raise ActionRefused(f"Job {job.pk} is {state}. Only a running job has a stack.")
     if not can_show_stack(job):
         raise ActionRefused(f"Job {job.pk} is running in Celery's worker, which can't show a task's stack.")
     gateway = open_caller_gateway(job._state.db)

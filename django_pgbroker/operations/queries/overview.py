@@ -1,5 +1,6 @@
 """Read the queues with their sampled counts, and the workers with their status."""
 
+from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -7,9 +8,11 @@ from typing import Any
 
 from django.db.models import Q
 
+from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.worker_status import WorkerStatus, decide_worker_status, list_open_queues
-from django_pgbroker.models import Queue, Worker
+from django_pgbroker.models import Job, Queue, Worker
 from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.jobs import AWAITS_RECOVERY
 from django_pgbroker.store.statistics import COUNT_BOUND
 
 #: The sampler writes every few seconds, so older samples are stale.
@@ -109,7 +112,14 @@ def liveness_of(worker: Worker, read_at: datetime) -> WorkerStatus:
 
 def list_queues(database: str) -> list[QueueOverview]:
     """Return all queues, longest wait first."""
-    return summarize_queues(Queue.objects.using(database).annotate(read_at=Clock()).order_by("name"))
+    queues = list(Queue.objects.using(database).annotate(read_at=Clock()).order_by("name"))
+    # Nothing takes a new sample after the last worker is lost.
+    claimed = Job.objects.using(database).filter(state=JobState.RUNNING).order_by("pk")
+    jobs = list(claimed.annotate(is_lost=AWAITS_RECOVERY).values_list("queue_id", "is_lost")[:COUNT_BOUND])
+    counts = Counter(jobs)
+    for queue in (each for each in queues if counts[each.pk, True]):
+        queue.running_count = counts[queue.pk, False]
+    return summarize_queues(queues)
 
 
 def summarize_queues(queues: Iterable[Any]) -> list[QueueOverview]:

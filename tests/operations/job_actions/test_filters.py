@@ -121,6 +121,7 @@ def test_states_narrow_the_filter():
             lambda: JobFilter(created_after=timezone.now().replace(tzinfo=None)),
             mentioning("created_after", "make_aware"),
         ),
+        *((lambda text=text: JobFilter(search=text), "search") for text in ("", '""', 'x " "', 'type:""', "a\x00")),
         (lambda: JobFilter(error="a\x00"), mentioning("error")),
         (lambda: JobFilter(fingerprint="xyz"), mentioning("fingerprint", "xyz")),
         (lambda: JobFilter(fingerprint=77, states=("cancelled",)), mentioning("fingerprint", "dead")),
@@ -202,7 +203,7 @@ def test_filter_spans_windows_and_batches_without_touching_other_jobs(broker_dat
 
 def test_count_stops_at_the_limit(broker_database, rows):
     add_dead_letters(rows, 2_500)
-    few = preview_jobs(actions.REDRIVE_JOB, JobFilter(queue="default"), most=10)[1]
+    few = preview_jobs(actions.REDRIVE_JOB, JobFilter(queue="default"), rows=11)[1]
     many = preview_jobs(actions.REDRIVE_JOB, JobFilter(queue="default"), most=2_500)[1]
     assert (few.count, few.is_exact) == (11, False)
     assert (many.count, many.is_exact) == (2_500, True)
