@@ -148,7 +148,9 @@ def test_a_job_is_only_redriven_after_its_abandoned_handler_has_ended(abandoned)
 
 
 def test_tabs_confirmations_and_commands_do_not_call_a_lost_job_running(operator):
-    lost = factories.JobFactory(lease_expired=True, queue__name="mail", queue__running_count=1)
+    lost = factories.JobFactory(
+        lease_expired=True, started_at=timezone.now(), queue__name="mail", queue__running_count=1
+    )
 
     assert "Running or lost" in operator.get(list_url("job")).text
     assert "recovered" in operator.post(f"{list_url('job')}cancel/?state=1").context["choice"].remark

@@ -303,11 +303,16 @@ class JobChangeList(KeysetChangeList):
         )
         return TabCounts(batch, estimate_job_counts(self.queryset.db) if batch.incomplete and not is_filtered else {})
 
-    def _has_lost_jobs(self) -> bool:
-        return bool(self.finder.tables["live"].filter(AWAITS_RECOVERY).order_by("pk").values("pk")[:1])
+    def _find_lost_states(self) -> set[int]:
+        """Return the tabs' states that include jobs that await recovery."""
+        claimed = {pk: state for pk, state in self.batch.jobs.items() if state in CLAIMED}
+        if not claimed:
+            return set()
+        lost = Job.objects.using(self.queryset.db).filter(AWAITS_RECOVERY, has_id(list(claimed)))
+        return {claimed[pk] for pk in lost.values_list("pk", flat=True)}
 
     def _build_tabs(self) -> Iterator[Tab]:
-        counts = self._count()
+        counts, lost_states = self._count(), self._find_lost_states()
         for tab in list_tabs(bool(self.search)):
             admin = self.model_admin if tab.name == "all" else self.admins.get(table_of(min(tab.states)))
             if admin is None:
@@ -319,9 +324,11 @@ class JobChangeList(KeysetChangeList):
             query = self.get_query_string({**dict.fromkeys(dropped), **tab.params})
             is_narrowed = "fingerprint" in self.active_filters and tab.states > TABLE_STATES["dead"]
             total = counts.of(tab.states) if counts and not is_narrowed else Count()
-            if tab.name == "running" and JobState.RUNNING in self.batch.jobs.values() and self._has_lost_jobs():
-                tab = tab._replace(label=_("Running or lost"))  # noqa: PLW2901
-            yield tab._replace(url=admin.list_url() + query.rstrip("?"), total=total, is_current=is_current)
+            has_lost = tab.states < CLAIMED and tab.states & lost_states
+            label = _("%(state)s or lost") % {"state": tab.label} if has_lost else tab.label
+            yield tab._replace(
+                label=label, url=admin.list_url() + query.rstrip("?"), total=total, is_current=is_current
+            )
 
     # The remaining methods are for the template.
 

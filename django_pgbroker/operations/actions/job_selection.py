@@ -44,7 +44,7 @@ type Selection = int | Iterable[int] | JobFilter
 #: A filter that matches more jobs than this is applied by a background job.
 MAX_FOREGROUND_JOBS = 2_000
 
-#: The number of rows to scan to find out whether a filter matches so few. A search reads their arguments, so it scans fewer.
+#: The number of rows to scan to find that out. A search reads their arguments, so it scans fewer.
 MAX_COUNTED_ROWS = 200_000
 MAX_SEARCHED_ROWS = 50_000
 
