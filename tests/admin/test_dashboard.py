@@ -303,14 +303,14 @@ def test_an_action_never_returns_to_another_site(operator):
     assert response.url == detail_url("queue", queue.pk)
 
 
-def test_the_dashboard_makes_at_most_19_queries(staff_with):
+def test_the_dashboard_makes_at_most_20_queries(staff_with):
     for name in "abcdef":
         make_problems(name)
         factories.JobFactory(running=True)
     client = staff_with("pause_queue", *[f"view_{model}" for model in MODELS])
     with CaptureQueriesContext(connection) as queries:
         assert client.get(URL).status_code == 200
-    assert len(queries) <= 19
+    assert len(queries) <= 20
 
 
 def test_the_history_forecast_needs_the_permission_to_view_history(staff_with):

@@ -44,7 +44,7 @@ class Row(NamedTuple):
 
 
 def format_problems(viewer: Viewer, problems: Sequence[Problem]) -> list[Row]:
-    celery = write_celery_commands([each.sentence.pk for each in problems if each.kind is ProblemKind.NO_WORKER])
+    celery = write_celery_commands() if any(each.kind is ProblemKind.NO_WORKER for each in problems) else {}
     return [_format_problem(viewer, each, celery.get(each.sentence.pk)) for each in problems]
 
 

@@ -2,7 +2,6 @@
 
 import os
 import sys
-from collections.abc import Collection
 from shlex import quote
 from typing import Any
 
@@ -34,15 +33,11 @@ def is_run_by_celery(job: Any, worker: Worker | None = None) -> bool:
     return worker is None or worker.is_celery
 
 
-def write_celery_commands(queue_ids: Collection[int | None]) -> dict[int | None, str]:
-    """Return the command for each queue whose last worker was Celery's. ``None`` stands for all queues."""
-    workers = Worker.objects.order_by("-pk").values_list("is_celery", flat=True)
-    last = Subquery(workers.filter(queues__has_key=OuterRef("name"))[:1])
-    queues = Queue.objects.filter(pk__in=list(filter(None, queue_ids))).alias(is_celery=last).filter(is_celery=True)
-    commands: dict[int | None, str] = {queue.pk: write_worker_command(queue) for queue in queues}
-    if None in queue_ids and workers.first():
-        commands[None] = write_worker_command(None)
-    return commands
+def write_celery_commands() -> dict[int | None, str]:
+    """Return the command for each queue whose last worker was Celery's, by ID, and then also one for ``None``."""
+    workers = Worker.objects.filter(queues__has_key=OuterRef("name")).order_by("-pk")
+    queues = list(Queue.objects.alias(is_celery=Subquery(workers.values("is_celery")[:1])).filter(is_celery=True))
+    return {queue and queue.pk: write_worker_command(queue) for queue in ([None, *queues] if queues else ())}
 
 
 def write_worker_command(queue: Queue | None) -> str:
