@@ -90,6 +90,13 @@ class TaskCredentials:
     def _find_own_reprs(self, body: Body) -> dict[str, Any]:
         return find_own_reprs(self._envelope, body.args, body.kwargs)
 
+    def has_own_reprs(self) -> bool:
+        """Return whether the call or a later step has a repr of its caller's. An undecoded body may have one."""
+        if (body := self._decode()) is None:
+            return True
+        calls = list_calls(self._task, body, self._find_own_reprs(body))
+        return any(call.argsrepr is not None or call.kwargsrepr is not None for call in calls)
+
     def find(self) -> Iterator[tuple[Path, Any]]:
         """The path of a later step's credential starts with the name of its task."""
         body = self._decode()

@@ -86,6 +86,18 @@ def keep_hidden(given: Mapping[str, Any], former: Any, declared: Collection[str]
     return dict(keep_credentials(dict(given), old))
 
 
+def could_reveal(given: Mapping[str, Any], former: Any, declared: Collection[str]) -> bool:
+    """Return whether the outcome of an edit could confirm a guess at a hidden value of a Celery task.
+
+    A caller's repr hides the values that it doesn't contain, and an edit writes the entered values into it. The result
+    of this function only depends on whether ``given`` differs from what the user can see.
+    """
+    if not _is_task(former) or not _read_task(former, find_parameters).has_own_reprs():
+        return False
+    shown = hide_arguments(former, declared)
+    return shown != former and any(given.get(name) not in (shown.get(name), REDACTED) for name in ("body", "envelope"))
+
+
 def _has_placeholder(body: object, former: object) -> bool:
     return f'"{REDACTED}"' in str(body) and body != former
 

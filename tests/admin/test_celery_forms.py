@@ -8,6 +8,7 @@ from celery import chain, chord
 from celery.result import AsyncResult
 
 import django_pgbroker as broker
+from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB
 from django_pgbroker.domain.errors import InvalidPayload
 from django_pgbroker.models import ArchivedJob, Job, JobPayload
 from django_pgbroker.testing import run_jobs
@@ -118,6 +119,34 @@ def test_hidden_values_are_kept_and_stay_hidden(operator, ship, calls, action, n
     run_jobs()
     server = {"host": "b", "api_key": SECRET}
     assert (8, new.strip('"') or SECRET, {"gift": False, "password": SECRET, "server": server}) in calls
+
+
+@pytest.mark.parametrize("action", ["edit", "clone"])
+@pytest.mark.parametrize(
+    "send",
+    [
+        lambda ship: ship.apply_async(("alice", "7391"), argsrepr="('alice', '<pin>')"),
+        lambda ship: ship.apply_async((), {"order_id": "alice", "name": "7391"}, kwargsrepr="{'order_id': 'alice'}"),
+        lambda ship: ship.apply_async(("alice", "a", "b"), link=ship.si("7391").set(argsrepr="('<pin>',)")),
+    ],
+)
+def test_only_a_user_who_may_reveal_can_test_a_guess(staff_with, ship, action, send):
+    client = staff_with("view_job", EDIT_JOB.permission, CLONE_JOB.permission)
+    url = url_of(job_of(send(ship)).id, action)
+    before = JobPayload.objects.get().arguments
+    guesses = [{"order_id": "7390 7391"}, {"order_id": "7392 7393"}, {"name": "7391"}, {"name": "7392"}]
+    errors = {str(submit(client, url, each).context["form"].non_field_errors()) for each in guesses}
+
+    assert ["permission" in each for each in errors] == [True]
+    assert JobPayload.objects.get().arguments == before
+    assert submit(client, url, {}).status_code == 302
+
+
+@pytest.mark.parametrize("options", [{"kwargs": {"password": SECRET}}, {"argsrepr": "(7,)"}])
+def test_other_tasks_are_edited_without_permission_to_reveal(staff_with, ship, options):
+    url = url_of(job_of(ship.apply_async([7], **options)).id, "edit")
+
+    assert submit(staff_with("view_job", EDIT_JOB.permission), url, {"order_id": "8"}).status_code == 302
 
 
 @pytest.mark.parametrize("options", [{}, {"serializer": "pickle"}, {"compression": "zlib"}])

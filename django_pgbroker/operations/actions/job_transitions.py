@@ -10,10 +10,12 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.credentials import has_redacted
+from django_pgbroker.domain.errors import InvalidPayload
 from django_pgbroker.domain.internal_headers import SEQUENCE_HEADER
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.typed.serialization import drop_order
+from django_pgbroker.operations.actions.permissions import is_allowed
 from django_pgbroker.operations.actions.unique_keys import (
     RedriveKeys,
     describe_held_key,
@@ -28,7 +30,7 @@ from django_pgbroker.operations.enqueue.pipeline import run_pipeline
 from django_pgbroker.operations.enqueue.task_jobs import as_new_task, is_task_job
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.encryption import redact_arguments
-from django_pgbroker.runtime.hidden_arguments import keep_hidden
+from django_pgbroker.runtime.hidden_arguments import could_reveal, keep_hidden
 from django_pgbroker.runtime.lifecycle import jobs_redriven, redrive_requested
 from django_pgbroker.runtime.names import is_dry_run
 from django_pgbroker.runtime.payloads import (
@@ -308,6 +310,14 @@ def _encode(job_type: JobType, stored: NewJob, arguments: Mapping[str, object], 
     tenant = stored.spec.tenant
     if job_type.is_celery_task or has_redacted(arguments):
         former = load_for_editing(job_type, stored.arguments, stored.spec.version, tenant)
+        if could_reveal(arguments, former, job_type.sensitive) and not is_allowed(
+            actor, actions.REVEAL_JOB, queue=stored.spec.queue, tenant=tenant
+        ):
+            raise InvalidPayload(
+                "arguments",
+                "This task has hidden values and its own argsrepr or kwargsrepr. To change its arguments, you need "
+                "permission to reveal them.",
+            )
         arguments = keep_hidden(arguments, former, job_type.sensitive)
     bound = read_entered(
         job_type, arguments, load_former=lambda: [load_key_arguments(job_type, stored.arguments)], source=actor.source
