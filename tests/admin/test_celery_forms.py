@@ -1,5 +1,6 @@
 """A Celery task is enqueued, edited and cloned as a call, with a field for each argument."""
 
+import json
 from datetime import UTC, datetime
 from decimal import Decimal
 
@@ -9,11 +10,11 @@ from celery.result import AsyncResult
 
 import django_pgbroker as broker
 from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB
-from django_pgbroker.domain.errors import InvalidPayload
-from django_pgbroker.models import ArchivedJob, Job, JobPayload
+from django_pgbroker.domain.errors import InvalidPayload, InvalidSchedule
+from django_pgbroker.models import ArchivedJob, Job, JobPayload, Schedule
 from django_pgbroker.testing import run_jobs
 from tests import factories
-from tests.admin.pages import list_url
+from tests.admin.pages import detail_url, list_url
 from tests.admin.test_celery_search import search
 from tests.admin.test_celery_tasks import Pages
 from tests.celery_broker.conftest import app, echo
@@ -230,3 +231,26 @@ def test_celerys_own_tasks_are_only_in_a_menu_if_they_have_jobs(operator, app, s
     assert [name for name in names if name.startswith("celery.")] == ["celery.chord_unlock", "celery.map"]
     assert "shop.ship" in names
     assert [name for name, _ in choices if name.startswith("celery.")] == []
+
+
+def test_a_task_cannot_be_scheduled(operator, ship, rows):
+    broker.job("shop.pack")(lambda: None)
+    broker.create_schedule("old", {"job": "shop.pack", "every": 60}, actor="ops")
+    for name in ("shop.pack", "shop.ship"):
+        factories.JobTypeFactory(name=name)
+    plan = {"job": "shop.ship", "arguments": {"task_id": "a", "body": "b", "envelope": "c"}}
+    for change, name in ((broker.create_schedule, "new"), (broker.edit_schedule, "old")):
+        for field, target in (("job", plan), ("run_group", {"run_group": {"jobs": {"a": plan}}})):
+            with pytest.raises(InvalidSchedule, match="celery beat") as caught:
+                change(name, target | {"every": 60}, actor="ops")
+            assert caught.value.field == field
+    [menu] = [
+        each for each in operator.get(list_url("schedule")).context["cl"].filter_specs if each.title == "job type"
+    ]
+    choices = dict(operator.post(f"{list_url('schedule')}create/").context["form"].fields["job"].choices)
+    assert ("shop.pack" in choices, "shop.ship" in choices | dict(menu.lookup_choices)) == (True, False)
+
+    rows.run("update pgbroker.schedule set definition = definition || %s::jsonb", json.dumps(plan))
+    pk = Schedule.objects.get().pk
+    for page in (operator.get(detail_url("schedule", pk)), operator.post(url_of(pk, "edit", "schedule"))):
+        assert "shop.ship" in page.text.replace("<wbr>", "")

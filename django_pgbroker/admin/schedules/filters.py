@@ -16,6 +16,7 @@ from django_pgbroker.domain.schedules.status import ScheduleStatus
 from django_pgbroker.models import JobType, Schedule, Tenant
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.presenters.text import name_schedule
+from django_pgbroker.registry import registry
 
 #: The maximum number of choices. Other names still work in a link.
 _MAX_LIST_LENGTH = 300
@@ -66,8 +67,9 @@ class ScheduledTypeFilter(TextFilter):
     parameter_name = column = "job_type"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """Offer all job types, because finding the scheduled ones would read every schedule."""
-        names = JobType.objects.order_by("name").values_list("name", flat=True)[:_MAX_LIST_LENGTH]
+        """Offer all job types but Celery's tasks, because finding the scheduled ones would read every schedule."""
+        job_types = JobType.objects.exclude(name__in=[each.name for each in registry.all() if each.is_celery_task])
+        names = job_types.order_by("name").values_list("name", flat=True)[:_MAX_LIST_LENGTH]
         return [(name, name) for name in names]
 
 

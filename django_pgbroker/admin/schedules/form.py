@@ -55,7 +55,7 @@ from django_pgbroker.operations.enqueue.argument_fields import (
 )
 from django_pgbroker.operations.enqueue.manual import can_enqueue_manually
 from django_pgbroker.operations.schedules.occurrences import check_entered_target
-from django_pgbroker.registry import registry
+from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.schedule_secrets import keep_definition_secrets, redact_definition
 from django_pgbroker.tenancy import active_scope
 
@@ -97,7 +97,7 @@ class ScheduleForm(ScheduleFields):
 
     def _list_argument_fields(self) -> tuple[ArgumentField, ...]:
         job_type = registry.find(self.job_name)
-        if job_type is None or not can_enqueue_manually(job_type):
+        if job_type is None or not _can_schedule(job_type):
             return ()
         if not self._has_stored_job:
             return list_fields(job_type)
@@ -114,7 +114,7 @@ class ScheduleForm(ScheduleFields):
         set_choices(self, "tenant", tenants)
         if tenants == [DEFAULT_TENANT]:
             self.fields["tenant"].widget = forms.HiddenInput()
-        known = {each.name for each in registry.all() if can_enqueue_manually(each)}
+        known = {each.name for each in registry.all() if _can_schedule(each)}
         stored = self._stored.get("job")
         set_choices(self, "job", sorted({*known, *([stored] if isinstance(stored, str) else [])}), empty="---------")
         current_zone = timezone.get_current_timezone_name()
@@ -259,6 +259,10 @@ class ScheduleForm(ScheduleFields):
             self.cleaned_data[name] = read(text)
         except forms.ValidationError as error:
             self.add_error(name, error)
+
+
+def _can_schedule(job_type: JobType) -> bool:
+    return can_enqueue_manually(job_type) and not job_type.is_celery_task
 
 
 def _is_touched(field: forms.BoundField) -> bool:

@@ -15,6 +15,7 @@ from django_pgbroker.domain.errors import (
     ActionRefused,
     GroupNotFound,
     InvalidOption,
+    InvalidSchedule,
     JobFinished,
     JobNotFound,
     PgbrokerError,
@@ -110,7 +111,13 @@ def check_entered_target(
     """Like ``check_target()``, but also check the arguments' types. ``former`` is the definition being edited."""
     unchanged = [plan["arguments"] for plan in list_planned_jobs(former)]
     for plan in spec.plans:
-        read_entered(registry.get(plan.job), plan.arguments, load_former=lambda: unchanged, warn=False, source=source)
+        if (job_type := registry.get(plan.job)).is_celery_task:
+            raise InvalidSchedule(
+                "run_group" if isinstance(spec.target, GroupTemplate) else "job",
+                f"{plan.job!r} is a Celery task. Add it to Celery's beat_schedule, and run `celery beat` or set "
+                "PGBROKER['CELERY_BEAT'].",
+            )
+        read_entered(job_type, plan.arguments, load_former=lambda: unchanged, warn=False, source=source)
     return check_target(spec, tenant, name)
 
 
