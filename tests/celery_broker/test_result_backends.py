@@ -106,25 +106,28 @@ def test_a_task_that_celery_has_revoked_can_only_be_cloned(charge):
     assert (state_of(result), state_of(other), clone.wait(0)) == ("REVOKED", "SUCCESS", "1")
 
 
+@pytest.mark.parametrize("steps", [1, 3])
 @pytest.mark.parametrize(("end", "is_early"), [("failure", False), ("failure", True), ("cancel", True)])
-def test_a_chord_ends_if_a_member_is_redriven(charge, end, is_early):
+def test_a_chord_ends_if_a_member_is_redriven(charge, end, is_early, steps):
     """An early redrive comes before the other members have run."""
-    result = chord([charge.s(1), charge.s(2).set(countdown=60), charge.s(3).set(countdown=60)], charge.s()).delay()
+    member = chain(charge.s(1), *(charge.s() for _ in range(steps - 1))) if steps > 1 else charge.s(1)
+    result = chord([member, charge.s(2).set(countdown=60), charge.s(3).set(countdown=60)], charge.s()).delay()
     first, *others = Job.objects.order_by("pk").values_list("pk", flat=True)
     if end == "cancel":
         broker.cancel_jobs(first, actor="ops")
     else:
         charge.errors["1"] = ValueError()
         run_jobs(raise_errors=False)
-    steps = [(broker.run_jobs_now, each) for each in others]
-    steps.insert(0 if is_early else 2, (broker.redrive_jobs, first))
-    for action, pk in steps:
+    actions = [(broker.run_jobs_now, each) for each in others]
+    actions.insert(0 if is_early else 2, (broker.redrive_jobs, first))
+    for action, pk in actions:
         action(pk, actor="ops")
         run_jobs(raise_errors=False)
 
     assert [state_of(each) for each in result.parent.results] == ["SUCCESS"] * 3
-    # Redis keeps the first outcome of each member.
-    assert state_of(result) == ("SUCCESS" if is_early and charge.app.conf.result_backend == "django-db" else "FAILURE")
+    # Redis keeps the first outcome of each member. Celery records none if a chain is revoked before its last step.
+    can_succeed = charge.app.conf.result_backend == "django-db" or (end == "cancel" and steps > 1)
+    assert state_of(result) == ("SUCCESS" if is_early and can_succeed else "FAILURE")
 
 
 def test_a_backend_that_is_down_does_not_prevent_a_redrive(app, echo, monkeypatch):

@@ -49,13 +49,14 @@ def forget_results(jobs: Sequence[LockedJob], using: str) -> None:
                 if (message := find_message(job.id, using)) is None:
                     continue
                 request = make_request(message)
-                task_ids = [request.id, *_list_ids(read_context(request).get("chain") or ())]
+                later = _list_options(read_context(request).get("chain") or ())
+                steps = [{"task_id": request.id, "group_id": request.group}, *later]
                 # A backend that is down would delay each job of the batch.
                 if id(request.task.backend) not in broken:
                     backend = request.task.backend
-                    _rejoin_chord(backend, request)
-                    for task_id in task_ids:
-                        backend.forget(task_id)
+                    for step in steps:
+                        _rejoin_chord(backend, step["task_id"], step.get("group_id"))
+                        backend.forget(step["task_id"])
         except NotImplementedError:  # There is no result backend.
             broken.add(id(backend))
         except Exception as error:  # The task still runs, and then replaces its result.
@@ -67,11 +68,14 @@ def forget_results(jobs: Sequence[LockedJob], using: str) -> None:
             )
 
 
-def _rejoin_chord(backend: Any, request: Any) -> None:
-    """``django-db`` would count a member twice, so the chord would stop waiting too early and never get a result."""
+def _rejoin_chord(backend: Any, task_id: str, group_id: str | None) -> None:
+    """``django-db`` would count a member twice, so the chord would stop waiting too early and never get a result.
+
+    If the member is a chain, its last step has the group, and is counted when any step fails.
+    """
     is_django_db = any(each.__module__ == "django_celery_results.backends.database" for each in type(backend).__mro__)
-    if is_django_db and request.group and backend.get_task_meta(request.id, cache=False)["status"] in READY_STATES:
-        counters = import_string("django_celery_results.models.ChordCounter").objects.filter(group_id=request.group)
+    if is_django_db and group_id and backend.get_task_meta(task_id, cache=False)["status"] in READY_STATES:
+        counters = import_string("django_celery_results.models.ChordCounter").objects.filter(group_id=group_id)
         counters.update(count=F("count") + 1)
 
 
@@ -80,10 +84,10 @@ def _pick_tasks(jobs: Iterable[LockedJob]) -> list[LockedJob]:
     return [job for job in jobs if isinstance(registry.find(job.job_type), TaskJobType | None)]
 
 
-def _list_ids(signatures: Any) -> Iterator[str]:
-    """Celery marks these later steps as failed with the task."""
+def _list_options(signatures: Any) -> Iterator[dict[str, Any]]:
+    """Yield the options of the later steps that have an ID. Celery marks them as failed with the task."""
     for each in [signatures] if isinstance(signatures, dict) else signatures:
-        if task_id := each.get("options", {}).get("task_id"):
-            yield task_id
+        if each.get("options", {}).get("task_id"):
+            yield each["options"]
         for part in ("tasks", "header", "body") if each.get("subtask_type") else ():
-            yield from _list_ids(each["kwargs"].get(part) or ())
+            yield from _list_options(each["kwargs"].get(part) or ())
