@@ -9,7 +9,8 @@ from django.core.management import call_command
 from django.db import connection
 
 import django_pgbroker as broker
-from django_pgbroker.models import Job
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.models import ArchivedJob, Job
 from django_pgbroker.testing import run_jobs
 from tests.celery_broker.helpers import job_of
 from tests.outbox.brokers import Redis
@@ -104,6 +105,17 @@ def test_a_task_that_celery_has_revoked_can_only_be_cloned(charge):
 
     assert (report.ids, report.refused) == ((job_of(other).id,), 1)
     assert (state_of(result), state_of(other), clone.wait(0)) == ("REVOKED", "SUCCESS", "1")
+
+
+def test_an_expired_task_can_only_be_cloned(echo):
+    ids = [job_of(echo.apply_async([1], expires=seconds)).id for seconds in (0.001, 600)]
+    broker.cancel_jobs(ids, actor="ops")
+    report = broker.redrive_jobs(ids, actor="ops")
+    clone = broker.clone_job(ids[0], actor="ops")
+    run_jobs()
+
+    assert (report.ids, report.refused) == ((ids[1],), 1)
+    assert ArchivedJob.objects.get(pk=clone.id).state == JobState.COMPLETED
 
 
 @pytest.mark.parametrize("steps", [1, 3])

@@ -2,16 +2,20 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from datetime import UTC, datetime
 from typing import Any
 
 from celery.states import READY_STATES
-from django.db import transaction
+from celery.utils.time import maybe_iso8601, maybe_make_aware
+from django.db import Error, transaction
 from django.db.models import F
 from django.utils.module_loading import import_string
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
+from django_pgbroker.contrib.celery.app import get_app
 from django_pgbroker.contrib.celery.job_types import TaskJobType
+from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.reporting import find_message, make_request, read_context
 from django_pgbroker.contrib.celery.revocations import list_keys
 from django_pgbroker.domain.errors import InvalidPayload
@@ -31,12 +35,32 @@ def find_revoked(jobs: Sequence[LockedJob], using: str) -> dict[int, str]:
     for tenant in {job.tenant for job in tasks}:
         gateway, owner = open_caller_gateway(settings.database), tenant if settings.tenancy else DEFAULT_TENANT
         with Scoped(scope_of_job(tenant)):
-            for job in tasks if find_revocations(gateway, owner, 1) else ():
-                with suppress(InvalidPayload, LookupError, TypeError, ValueError):  # The worker reports a bad message.
-                    message = find_message(job.id, using) if job.tenant == tenant else None
-                    if message and has_revocation(gateway, owner, list_keys(message)):
+            has_revocations = bool(find_revocations(gateway, owner, 1))
+            for job in tasks:
+                if job.tenant != tenant or (message := _try_find_message(job.id, using)) is None:
+                    continue
+                with suppress(InvalidPayload, AttributeError, LookupError, TypeError, ValueError):
+                    if has_revocations and has_revocation(gateway, owner, list_keys(message)):
                         reasons[job.id] = "its Celery task is revoked, clone it instead"
+                    elif _has_expired(message):
+                        reasons[job.id] = "its Celery task has expired, clone it instead"
     return reasons
+
+
+def _try_find_message(job_id: int, using: str) -> TaskMessage | None:
+    """The worker reports a bad message, or a storage that is down."""
+    try:
+        return find_message(job_id, using)
+    except Error:
+        raise
+    except Exception:
+        return None
+
+
+def _has_expired(message: TaskMessage) -> bool:
+    """Read the header as Celery's ``Request`` does, without decoding the body."""
+    expires = maybe_iso8601(message.headers.get("expires"))
+    return expires is not None and maybe_make_aware(expires, get_app().conf.timezone) < datetime.now(UTC)
 
 
 def forget_results(jobs: Sequence[LockedJob], using: str) -> None:
