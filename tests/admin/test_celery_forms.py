@@ -107,8 +107,21 @@ def test_an_edit_keeps_the_other_values_and_the_canvas(operator, ship, calls):
     assert result.result == 8
 
 
+@pytest.mark.parametrize("name", ["at", "password"])
+@pytest.mark.parametrize(
+    ("old", "offset", "zone"), [(AT.replace(tzinfo=None), "", None), (AT.replace(tzinfo=None), "Z", UTC), (AT, "", UTC)]
+)
+def test_a_naive_time_stays_naive(operator, ship, calls, settings, name, old, offset, zone):  # noqa: PLR0917
+    settings.TIME_ZONE = "UTC"
+    url = url_of(job_of(ship.delay(7, **{name: old})).id, "edit")
+    assert submit(operator, url, {name: f"2031-02-03 04:05{offset}"}).status_code == 302
+    run_jobs()
+
+    assert calls[0][-1][name] == datetime(2031, 2, 3, 4, 5, tzinfo=zone)
+
+
 @pytest.mark.parametrize("action", ["edit", "clone"])
-@pytest.mark.parametrize("new", ["", f'"{SECRET}!"'])
+@pytest.mark.parametrize("new", ["", f"{SECRET}!", "5678"])
 def test_hidden_values_are_kept_and_stay_hidden(operator, ship, calls, action, new):
     kwargs = {"password": SECRET, "server": {"host": "a", "api_key": SECRET}}
     pk = job_of(ship.apply_async((7, SECRET), kwargs, argsrepr="(7, '***')")).id
@@ -119,7 +132,7 @@ def test_hidden_values_are_kept_and_stay_hidden(operator, ship, calls, action, n
     assert (SECRET in pages.markup, search(SECRET), pages.call[:7]) == (False, set(), "ship(8,")
     run_jobs()
     server = {"host": "b", "api_key": SECRET}
-    assert (8, new.strip('"') or SECRET, {"gift": False, "password": SECRET, "server": server}) in calls
+    assert (8, new or SECRET, {"gift": False, "password": SECRET, "server": server}) in calls
 
 
 @pytest.mark.parametrize("action", ["edit", "clone"])

@@ -69,6 +69,7 @@ class ArgumentField:
         former: The stored JSON, if ``initial`` hides credentials in it.
         stored: The stored value.
         omitted_bytes: The size of the stored value if it is too large to show. An empty field then keeps it.
+        is_naive: Whether a datetime that is entered without an offset stays naive.
     """
 
     job_type: str
@@ -86,6 +87,7 @@ class ArgumentField:
     former: Any = dataclass_field(default=None, repr=False)
     stored: Any = dataclass_field(default=None, repr=False)
     omitted_bytes: int = 0
+    is_naive: bool = False
 
 
 def list_fields(job_type: JobType, stored: Mapping[str, Any] | None = None) -> tuple[ArgumentField, ...]:
@@ -180,7 +182,8 @@ def _read_argument(field: ArgumentField, text: str) -> Any:
         field.initial if field.former is None else _write_json(field.former)
     ):
         return value
-    entered = Entered(timezone.get_current_timezone() if settings.USE_TZ else None, in_depth=True)
+    is_local = settings.USE_TZ and not field.is_naive
+    entered = Entered(timezone.get_current_timezone() if is_local else None, in_depth=True)
     try:
         value = convert(value, field.annotation, entered)
     except Mismatch as error:
@@ -190,7 +193,7 @@ def _read_argument(field: ArgumentField, text: str) -> Any:
             else f"Enter a valid value. {error.locate(field.name)}"
         )
         raise InvalidArguments(field.job_type, field.name, reason) from None
-    is_local_time = isinstance(value, datetime) and settings.USE_TZ and timezone.is_naive(value)
+    is_local_time = isinstance(value, datetime) and is_local and timezone.is_naive(value)
     return timezone.make_aware(value) if is_local_time else value
 
 

@@ -10,7 +10,7 @@ from inspect import Parameter
 from typing import Any, Self
 from uuid import UUID
 
-from django_pgbroker.domain.celery_arguments import decode_body, load_json
+from django_pgbroker.domain.celery_arguments import Body, decode_body, load_json
 from django_pgbroker.domain.celery_credentials import write_json
 from django_pgbroker.domain.credentials import is_credential_name, is_redacted
 from django_pgbroker.domain.errors import InvalidArguments, InvalidPayload
@@ -40,9 +40,19 @@ _MISSING: Any = object()
 
 
 class TaskFields:
-    """The fields of one call. Values are in the form of kombu's JSON, and hidden ones are ``REDACTED``."""
+    """The fields of one call. Values are in the form of kombu's JSON, and hidden ones are ``REDACTED``.
 
-    def __init__(self, job_type: JobType, args: list[Any], kwargs: dict[str, Any], stored: Any = None) -> None:
+    ``original`` has the hidden values too. Only their types are used.
+    """
+
+    def __init__(
+        self,
+        job_type: JobType,
+        args: list[Any],
+        kwargs: dict[str, Any],
+        stored: Any = None,
+        original: Body | None = None,
+    ) -> None:
         self._job_type, self._stored = job_type.name, stored
         parameters: list[Parameter] = _describe_task(job_type.name)
         self._named = {
@@ -55,8 +65,11 @@ class TaskFields:
         values = dict(zip(self._positions, args, strict=True)) | {
             name: value for name, value in kwargs.items() if name.isidentifier()
         }
+        originals = dict(zip(self._positions, original.args, strict=False)) | original.kwargs if original else {}
         self._positions += [each.name for each in parameters[len(args) :] if each.kind is each.POSITIONAL_ONLY]
-        fields = [self._make_field(name, values.get(name, _MISSING)) for name in {**values, **self._named}]
+        fields = [
+            self._make_field(name, values.get(name, _MISSING), originals.get(name)) for name in values | self._named
+        ]
         others = {name: value for name, value in kwargs.items() if not name.isidentifier()}
         if others or any(each.kind is each.VAR_KEYWORD for each in parameters):
             field = self._make_field(OTHER_ARGUMENTS, others or _MISSING)
@@ -70,7 +83,8 @@ class TaskFields:
         with suppress(InvalidPayload, LookupError, TypeError, ValueError, AttributeError, RecursionError):
             decode_body(json.loads(shown["envelope"]), shown["body"])
             args, kwargs, _ = json.loads(shown["body"])
-            return cls(job_type, args or [], kwargs or {}, shown)
+            original = decode_body(json.loads(shown["envelope"]), stored["body"])
+            return cls(job_type, args or [], kwargs or {}, shown, original)
         return None
 
     def write_edit(self, texts: Mapping[str, str]) -> dict[str, Any]:
@@ -97,19 +111,21 @@ class TaskFields:
                 values |= field.stored if field.name == OTHER_ARGUMENTS else {field.name: field.stored}
         return [values.pop(name) for name in self._positions if name in values], values
 
-    def _make_field(self, name: str, value: Any) -> ArgumentField:
+    def _make_field(self, name: str, value: Any, original: object = None) -> ArgumentField:
         parameter = self._named.get(name)
         annotation = _find_type(parameter.annotation) if parameter else Any
         is_required = name in self._positions or (parameter is not None and parameter.default is parameter.empty)
 
         def make(annotation: Any, **options: Any) -> ArgumentField:
             kind, hint, _ = choose_kind(annotation)
-            return ArgumentField(self._job_type, name, kind, is_required, hint, annotation=annotation, **options)
+            field = ArgumentField(self._job_type, name, kind, is_required, hint, annotation=annotation, **options)
+            return replace(field, is_naive=isinstance(original, datetime) and original.tzinfo is None)
 
         if value is _MISSING:
             return make(annotation, is_sensitive=is_credential_name(name))
         if is_redacted(value):
-            return make(annotation, is_sensitive=True, keeps_secret=True, stored=REDACTED)
+            own_type = type(original) if type(original) in _TEXTS else annotation
+            return make(own_type, is_sensitive=True, keeps_secret=True, stored=REDACTED)
         if type(loaded := load_json(json.dumps(value))) in (*_TEXTS, annotation):
             text = json.dumps(loaded) if isinstance(loaded, bool) else str(loaded)
             field = make(type(loaded), initial=text, stored=value)
