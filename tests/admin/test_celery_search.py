@@ -104,6 +104,16 @@ def test_only_what_a_repr_shows_is_found(ship, rows, is_marked):
     assert [text for text in hidden if search(text)] == []
 
 
+def test_a_string_in_a_repr_can_end_in_a_backslash(app, ship):
+    pk = job_of(ship.apply_async((7, "dir\\"), compression="gzip")).id
+    login = declare(app, name="shop.login")(lambda user, password: None)
+    for password in ("hunter2", "hunter2\\", ", 'hunter2", 4711):
+        login.apply_async(("al\\", password), compression="gzip")
+
+    assert search("order_id=7") == search("name=dir\\") == {pk}
+    assert search("hunter2") == search("4711") == set()
+
+
 def test_a_position_that_a_decorator_may_change_has_no_name(app):
     def with_shop(function):
         return wraps(function)(lambda *args: function("shop", *args))

@@ -8,7 +8,9 @@ _HEX = "[0-9a-fA-F]"
 _HIGH, _LOW = rf"\\u[dD][89abAB]{_HEX}{{2}}", rf"\\u[dD][c-fC-F]{_HEX}{{2}}"
 _VALUE = '(?:0|"")'
 _NUMBER = r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][-+]?[0-9]{1,3})?"
-_QUOTED = r"'((?:\\'|[^'\\]|\\(?!'))*)'"
+
+#: Celery doesn't escape a backslash. The longest match wins, so ``\'`` only ends a string if no quote follows.
+_QUOTED = r"'((?:\\'|[^'])*)'"
 
 PATTERNS = {
     "backslash": "\\",
