@@ -36,8 +36,9 @@ from django_pgbroker.domain.formatting import describe_seconds
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.worker_status import describe_queues
 from django_pgbroker.models import Job, JobType, Queue, Worker
-from django_pgbroker.models.jobs import AWAITS_RECOVERY, PREFETCHED, PREFETCHED_HELP
+from django_pgbroker.models.jobs import PREFETCHED, PREFETCHED_HELP
 from django_pgbroker.models.managers import IS_LIVE
+from django_pgbroker.models.workers import AWAITS_RECOVERY
 from django_pgbroker.presenters.text import format_count
 from django_pgbroker.presenters.values import ListLink, Section, Table, job_link, joined, limit_remark, name
 

@@ -12,10 +12,9 @@ from django_pgbroker.domain.states import LIVE_STATES, JobState, name_state
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.fields import StoredValueField, UTCDateTimeField, foreign_key
 from django_pgbroker.models.identifiers import IdentifierList
-from django_pgbroker.models.managers import IS_LIVE, BrokerManager, JobQuerySet
+from django_pgbroker.models.managers import BrokerManager, JobQuerySet
 from django_pgbroker.models.never import TimestampOrNever
 from django_pgbroker.models.state_labels import state_label
-from django_pgbroker.models.workers import Worker
 
 # A worker starts jobs in claim order, so its oldest claims fill the slots that were busy at its last heartbeat.
 # The limit keeps this to one scan of the index job_running and one hash table per query.
@@ -40,12 +39,6 @@ PREFETCHED = models.Q(state=JobState.RUNNING, started_at__isnull=True) & ~models
 PREFETCHED_HELP = _(
     "A worker claims prefetched jobs just before it has a free slot. This is estimated from its last heartbeat, "
     "so they may already be running."
-)
-
-#: Claimed jobs that no worker is running any more. They keep their state until maintenance reclaims them.
-AWAITS_RECOVERY = models.Q(state=JobState.RUNNING) & (
-    models.Q(lease_expires_at__lt=Clock())
-    | models.Q(worker_id__isnull=False, worker_id__in=models.QuerySet(Worker).exclude(IS_LIVE).order_by().values("pk"))
 )
 
 

@@ -4,10 +4,11 @@ from django.db import models
 from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.actions import permissions_of
+from django_pgbroker.domain.states import JobState
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.fields import UTCDateTimeField
 from django_pgbroker.models.identifiers import IdentifierList
-from django_pgbroker.models.managers import BrokerManager, WorkerQuerySet
+from django_pgbroker.models.managers import IS_LIVE, BrokerManager, WorkerQuerySet
 
 
 class Worker(models.Model):
@@ -60,3 +61,10 @@ class Worker(models.Model):
 
     def __str__(self) -> str:
         return self.name
+
+
+#: Claimed jobs that no worker is running any more. They keep their state until maintenance reclaims them.
+AWAITS_RECOVERY = models.Q(state=JobState.RUNNING) & (
+    models.Q(lease_expires_at__lt=Clock())
+    | models.Q(worker_id__isnull=False, worker_id__in=models.QuerySet(Worker).exclude(IS_LIVE).order_by().values("pk"))
+)

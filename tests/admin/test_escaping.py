@@ -168,7 +168,11 @@ def read_all_pages(browser: Client, text: str) -> dict[str, str]:
         urls["filtered list"] = f"{list_url('job')}?queue={rows['queue'].pk}"
         pages = {name: browser.get(url).content.decode() for name, url in urls.items()}
         asked = {f"question of {each}": each.of(rows[each.model]) for each in ACTION_URLS if each.is_for_row}
-        pages |= {name: browser.post(url).content.decode() for name, url in asked.items() if name in CONFIRMATION_PAGES}
+        pages |= {
+            name: browser.post(url, follow=True).content.decode()
+            for name, url in asked.items()
+            if name in CONFIRMATION_PAGES
+        }
         selected = {"action": "move", "index": "0", "_selected_action": [rows["job"].pk]}
         pages["question of an action"] = browser.post(list_url("job"), selected).content.decode()
         refused = {

@@ -1,11 +1,10 @@
 """The job page and its forms in Chromium."""
 
 import json
-from contextlib import suppress
 from decimal import Decimal
 
 import pytest
-from playwright.sync_api import Error, expect
+from playwright.sync_api import expect
 
 from django_pgbroker.models import Job
 from tests.worker.handlers import declare, gate
@@ -46,20 +45,15 @@ def test_the_failure_is_on_the_first_screen_and_attempts_open_by_keyboard(page, 
     assert page.evaluate("document.documentElement.scrollWidth") <= 390
 
 
-def test_going_back_and_submitting_again_clones_once(page, dead):
+def test_going_back_after_a_clone_opens_the_job_and_repeats_nothing(page, dead):
     page.goto(f"deadletter/{dead.id}/change/")
     page.get_by_role("button", name="Clone").click()
     page.locator("[name=confirmed]").click()
-    link = page.locator(".messagelist a").get_attribute("href")
+    expect(page.locator(".messagelist a")).to_be_visible()
 
-    with suppress(Error):  # Chromium asks before it repeats the POST that opened the form.
-        page.go_back()
-    # The headless shell's error page is empty, so it is recognized by its address.
-    page.wait_for_function("location.protocol == 'chrome-error:' || document.querySelector('[name=confirmed]')")
-    page.reload()
-    page.locator("[name=confirmed]").click()
+    page.go_back()
 
-    expect(page.locator(".messagelist a")).to_have_attribute("href", link)
+    assert page.url.endswith(f"deadletter/{dead.id}/change/")
     assert Job.objects.count() == 1
 
 

@@ -114,7 +114,7 @@ def test_schedule_page_with_calendar_fits_a_phone(page: Page):
 
 
 def test_confirmation_page_with_a_long_name_fits_a_phone(page: Page):
-    queue = factories.QueueFactory(name="q" * 100)
+    queue = factories.JobFactory(queue__name="q" * 100).queue
     page.set_viewport_size(PHONE)
     page.goto(f"queue/{queue.pk}/change/")
     page.locator("form[action*='/purge/'] button").click()

@@ -142,7 +142,7 @@ def run(*arguments):
         (list[Literal["a", "b"]], ["a"], ["c"], "value[0]: Expected 'a' or 'b'"),
     ],
 )
-def test_every_way_in_refuses_the_same_values(taking, admin_client, *, annotation, valid, invalid, message):
+def test_every_way_in_refuses_the_same_values(taking, *, annotation, valid, invalid, message):
     job_type = taking(annotation)
     job_id = enqueue("take", {"value": valid}).json()["id"]
     arguments = json.dumps({"value": invalid})
@@ -157,11 +157,8 @@ def test_every_way_in_refuses_the_same_values(taking, admin_client, *, annotatio
         with pytest.raises(CommandError) as raised:
             run(*command, f"--arguments={arguments}")
         errors.append(str(raised.value))
-    form = {"name": "daily", "job": job_type.name, "cron": "0 0 * * *", "tz": "UTC", "arguments": arguments}
-    response = admin_client.post(f"{list_url('schedule')}create/", form | {"confirmed": "1"})
-    errors += response.context["form"].errors["arguments"]
 
-    assert [message in each for each in errors] == [True] * 6, errors
+    assert [message in each for each in errors] == [True] * 5, errors
     assert (Job.objects.count(), Schedule.objects.filter(name="daily").count()) == (1, 0)
 
 
@@ -171,6 +168,9 @@ def test_every_way_in_refuses_the_same_values(taking, admin_client, *, annotatio
 )
 def test_the_enqueue_form_refuses_them_too(taking, admin_client, annotation, text, message):
     url, form = f"{list_url('job')}enqueue/", {"job_type": taking(annotation).name}
+    schedule = {"name": "daily", "job": form["job_type"], "repeat": "cron", "cron": "0 0 * * *", "tz": "UTC"}
+    refused = admin_client.post(f"{list_url('schedule')}create/", schedule | {"argument.value": text, "confirmed": "1"})
+    assert message in refused.context["form"].errors["argument.value"][0]
     name = next(each for each in admin_client.post(url, form).context["form"].fields if each.endswith("value"))
 
     response = admin_client.post(url, form | {name: text, "confirmed": "1", "reason": "x"})

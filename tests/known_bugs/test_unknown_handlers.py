@@ -125,6 +125,7 @@ ALLOWED_USES = {
     "contrib/celery/checks.py": {"import_module"},  # the Celery app next to the settings
     "contrib/celery/consumer/link.py": {"pickle"},  # over a socket between a Celery worker and its sidecar
     "contrib/celery/hidden_arguments.py": {"pickle"},  # a copy in memory of a request that Celery has decoded
+    "contrib/celery/redrives.py": {"import_string"},  # a model of django-celery-results
     "contrib/celery/moving/inbound.py": {"import_module"},  # a module of the package
     "contrib/celery/moving/redis.py": {"eval"},  # Redis's command, with a script in the package's own source
     "contrib/celery/moving/redis_target.py": {"eval"},  # the same

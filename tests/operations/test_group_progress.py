@@ -147,7 +147,8 @@ def test_cancelled_group_says_so_everywhere(document, admin_client):
     assert not list_groups("--state failed")
     assert "failed" not in run("pgbroker_groups", "graph", "document").out.splitlines()[0]
     for state, count in ((GroupState.CANCELLED, 6), (GroupState.FAILED, 0)):
-        assert len(admin_client.get(f"{list_url('rungroup')}?state={state.value}").context["cl"].result_list) == count
+        page = admin_client.get(f"{list_url('rungroup')}?chains=1&state={state.value}")
+        assert len(page.context["cl"].result_list) == count
 
 
 def test_dependents_and_callbacks_of_a_cancelled_group_see_a_failure(work):

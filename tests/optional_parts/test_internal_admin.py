@@ -33,6 +33,7 @@ class Browser:
             return response.read().decode()
 
     def submit(self, page, path, **fields):
+        page = page.partition(f'action="{path}')[2].partition("</form>")[0] or page
         hidden = dict(re.findall(r'name="(\w+)" value="([^"]*)"', page))
         return self.open(path, urlencode(hidden | fields).encode())
 

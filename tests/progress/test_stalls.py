@@ -263,7 +263,7 @@ def test_all_reports_agree_on_whether_a_queue_has_a_worker(site, worker, change,
     [cause] = json.loads(site.command("pgbroker_jobs", "show", str(job_id), "--json"))["waiting_because"]
 
     answers = {
-        any(each["kind"] == "no_worker" for each in status["problems"]),
+        any(each["kind"] in ("no_worker", "paused_queue") for each in status["problems"]),
         bool(status["unserved_queues"]),
         "active" not in site.command("pgbroker_status"),
         cause["cause"] in ("no_worker", "workers_paused"),

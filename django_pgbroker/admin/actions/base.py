@@ -222,8 +222,13 @@ class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
         next_url = request.GET.get("next")
         if not url_has_allowed_host_and_scheme(next_url, allowed_hosts=None):
             next_url = None
+        try:
+            target = action.select(self.get_target(row))
+        except PgbrokerError as error:  # Only SQL can have stored such a name.
+            self.message_user(request, f"{error} {_('Nothing was changed.')}", messages.ERROR)
+            return HttpResponseRedirect(self.page_url(pk))
         selection = Selection(
-            action.select(self.get_target(row)),
+            target,
             self.describe_row(row),
             next_url or self.page_url(pk),
             subject=row,

@@ -15,8 +15,8 @@ from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Job
-from django_pgbroker.models.jobs import AWAITS_RECOVERY
 from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.models.workers import AWAITS_RECOVERY
 from django_pgbroker.operations.actions.job_matcher import Matches, Preview
 from django_pgbroker.operations.actions.job_selection import MAX_FOREGROUND_JOBS, preview_jobs
 from django_pgbroker.operations.actions.results import describe_unchecked

@@ -32,9 +32,10 @@ from django_pgbroker.domain.states import FINISHED_STATES, JobState
 from django_pgbroker.domain.validation import MAX_ID, read_fingerprint
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, Worker
 from django_pgbroker.models.index_scan import has_id
-from django_pgbroker.models.jobs import AWAITS_RECOVERY, PREFETCHED_HELP
+from django_pgbroker.models.jobs import PREFETCHED_HELP
 from django_pgbroker.models.managers import Left
 from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.models.workers import AWAITS_RECOVERY
 from django_pgbroker.operations.queries.job_conditions import has_error
 from django_pgbroker.operations.queries.job_finder import (
     CLAIMED,

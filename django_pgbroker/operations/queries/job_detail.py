@@ -28,9 +28,10 @@ from django_pgbroker.domain.states import (
 from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.models import ArchivedJob, Breaker, Execution, Job, JobStep, JobTag, Schedule
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.models.jobs import AWAITS_RECOVERY, PREFETCHED, PREFETCHED_HELP
+from django_pgbroker.models.jobs import PREFETCHED, PREFETCHED_HELP
 from django_pgbroker.models.managers import with_titles
 from django_pgbroker.models.sizes import EstimatedSize
+from django_pgbroker.models.workers import AWAITS_RECOVERY
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.failures.retry_preview import RetryPreview, preview_retries
 from django_pgbroker.operations.limits.overview import LimitWait, read_limit_waits

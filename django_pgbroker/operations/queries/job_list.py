@@ -16,8 +16,8 @@ from django_pgbroker.domain.validation import read_fingerprint
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobType
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.index_scan import without_sorting
-from django_pgbroker.models.jobs import AWAITS_RECOVERY
 from django_pgbroker.models.managers import ArchivedJobQuerySet, Left, in_group, of_type
+from django_pgbroker.models.workers import AWAITS_RECOVERY
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page, read_page
 from django_pgbroker.operations.queries.job_conditions import build_condition, find_filter_ids

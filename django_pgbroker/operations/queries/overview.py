@@ -12,7 +12,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.worker_status import WorkerStatus, decide_worker_status, list_open_queues
 from django_pgbroker.models import Job, Queue, Worker
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.models.jobs import AWAITS_RECOVERY
+from django_pgbroker.models.workers import AWAITS_RECOVERY
 from django_pgbroker.store.statistics import COUNT_BOUND
 
 #: The sampler writes every few seconds, so older samples are stale.

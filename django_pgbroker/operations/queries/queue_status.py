@@ -11,7 +11,8 @@ from django.db.models import Case, Exists, OuterRef, QuerySet, Value, When
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Breaker, Job
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.models.jobs import AWAITS_RECOVERY, PREFETCHED
+from django_pgbroker.models.jobs import PREFETCHED
+from django_pgbroker.models.workers import AWAITS_RECOVERY
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.queries.overview import WorkerOverview
 from django_pgbroker.store.statistics import COUNT_BOUND, measure_queues

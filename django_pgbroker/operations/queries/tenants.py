@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 from django_pgbroker.domain.limits.rules import LimitKind, LimitScope
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Job, Limit
-from django_pgbroker.models.jobs import AWAITS_RECOVERY
+from django_pgbroker.models.workers import AWAITS_RECOVERY
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.queries.queue_status import Depth
 from django_pgbroker.store.arrays import array_of_integers

@@ -17,8 +17,8 @@ from django_pgbroker.domain.workflows.group_filter import EVERY_GROUP, GroupFilt
 from django_pgbroker.models import ArchivedJob, Job, RunGroup
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.index_scan import has_id
-from django_pgbroker.models.jobs import AWAITS_RECOVERY
 from django_pgbroker.models.managers import in_group
+from django_pgbroker.models.workers import AWAITS_RECOVERY
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page, read_page
 from django_pgbroker.operations.queries.lookups import find_tenant

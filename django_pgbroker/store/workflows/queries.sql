@@ -320,7 +320,7 @@ with recursive nested as (
     ) as run_group
 ),
 few as materialized (
-    select id from nested offset 1 limit %(groups)s::bigint
+    select id from nested where id <> %(group_id)s::bigint limit %(groups)s::bigint
 )
 select
     array(
