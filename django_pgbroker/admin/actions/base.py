@@ -15,6 +15,7 @@ from django.forms import Media
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect, QueryDict
 from django.urls import reverse
 from django.utils.http import url_has_allowed_host_and_scheme
+from django.utils.text import capfirst
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
@@ -240,7 +241,7 @@ class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
             self.message_user(request, refusal, messages.ERROR)
             return HttpResponseRedirect(selection.back_url)
         if isinstance(selection.target, JobFilter):
-            response = self._confirm_matching(request, action, selection.target, selection.back_url, selection.remark)
+            response = self._confirm_matching(request, action, selection.target, selection.back_url, selection)
         else:
             response = confirm_or_perform(self, request, action, selection)
         if response.status_code == 302:
@@ -297,8 +298,14 @@ class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
         return self._confirm_matching(request, action, job_filter, self.list_url(back))
 
     def _confirm_matching(
-        self, request: HttpRequest, action: Action, job_filter: JobFilter, back_url: str, note: str = ""
+        self,
+        request: HttpRequest,
+        action: Action,
+        job_filter: JobFilter,
+        back_url: str,
+        origin: Selection | None = None,
     ) -> HttpResponse:
+        """``origin`` is the object that the filter stands for, such as an error group."""
         from django_pgbroker.admin.actions.confirmation import confirm_or_perform
         from django_pgbroker.admin.actions.matches import select_matches
 
@@ -308,9 +315,10 @@ class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
         except PgbrokerError as error:
             self.message_user(request, str(error), messages.WARNING)
             return HttpResponseRedirect(back_url)
-        return confirm_or_perform(
-            self, request, action, replace(selection, remark=f"{selection.remark} {note}".rstrip())
-        )
+        if origin:
+            remark = f"{selection.remark} {origin.remark}".rstrip()
+            selection = replace(selection, remark=remark, rows=[capfirst(origin.phrase)])
+        return confirm_or_perform(self, request, action, selection)
 
 
 def with_actions[S: type[ActionAdmin]](subject: str) -> Callable[[S], S]:
